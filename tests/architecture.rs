@@ -15,7 +15,7 @@ use source::{Token, exports, globs, paths, tokens};
 type Order = &'static [&'static [&'static str]];
 
 const CORE: Order = &[
-    &["causes", "macros", "uncompared"],
+    &["causes", "macros"],
     &["retryable"],
     &["callback", "config", "contain", "large", "liveness"],
     &["log", "sync", "format"],

@@ -10,7 +10,6 @@ pub use super::distributed::{DistributedStats, NodeStats};
 pub use super::layered::LayeredStats;
 use super::local::ttl_cache::TtlCache;
 pub use super::node::FaultNodeStats;
-use crate::uncompared::Uncompared;
 
 /// Counters for a cache since it was built, and its current size, returned by
 /// [`TtlCache::stats`](super::TtlCache::stats).
@@ -67,7 +66,8 @@ pub struct CacheStats {
     pub len: usize,
     /// The total weight of the entries. Without a weigher, each entry weighs 1.
     pub weight: u64,
-    pub(crate) oldest_load: Uncompared<Duration>,
+    /// The age of the oldest running load, or zero if there is none.
+    pub oldest_load: Duration,
 }
 
 impl CacheStats {
@@ -99,7 +99,7 @@ impl AddAssign for CacheStats {
         self.listener_panics += other.listener_panics;
         self.len += other.len;
         self.weight += other.weight;
-        self.oldest_load.0 = self.oldest_load.0.max(other.oldest_load.0);
+        self.oldest_load = self.oldest_load.max(other.oldest_load);
     }
 }
 
@@ -143,7 +143,7 @@ impl<K, V, R: Runtime, S> TtlCache<K, V, R, S> {
         let mut stats = CacheStats::default();
         for shard in 0..self.shards.len() {
             let mut shard = self.lock(shard);
-            let oldest_load = Uncompared(shard.flights.oldest_load(|| self.rt.now()));
+            let oldest_load = shard.flights.oldest_load(|| self.rt.now());
             stats += CacheStats { oldest_load, ..shard.stats() };
         }
         stats.stale = self.stale.load(Ordering::Relaxed);

@@ -1,7 +1,5 @@
 use std::time::Duration;
 
-use crate::uncompared::Uncompared;
-
 /// Counters for a [`Debouncer`](super::Debouncer).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -18,5 +16,6 @@ pub struct DebouncerStats {
     pub failed: u64,
     /// Failed calls that returned a [`GiveUp`](crate::GiveUp).
     pub gave_up: u64,
-    pub(crate) oldest_call: Uncompared<Duration>,
+    /// The age of the oldest running call, or zero if there is none.
+    pub oldest_call: Duration,
 }

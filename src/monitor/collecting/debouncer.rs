@@ -20,7 +20,7 @@ impl Stats for DebouncerStats {
         metrics.section(&DEBOUNCERS, |metrics| {
             let help = "Keys whose newest value isn't saved.";
             metrics.gauge("mtaio_debouncer_unsaved", help, &[], self.unsaved as f64);
-            let age = self.oldest_call.get().as_secs_f64();
+            let age = self.oldest_call.as_secs_f64();
             let help = "Age of the oldest running call.";
             metrics.gauge("mtaio_debouncer_oldest_call_seconds", help, &[], age);
             for (name, help, count) in [
