@@ -42,6 +42,9 @@ impl Runtime for Pool {
     fn entropy(&self) -> u64 {
         RandomState::new().hash_one(())
     }
+    fn id_entropy(&self) -> u64 {
+        RandomState::new().hash_one(SystemTime::now())
+    }
     fn sleep_until(&self, deadline: Instant) -> PoolSleep {
         PoolSleep { rt: self.clone(), deadline, id: self.entropy() }
     }

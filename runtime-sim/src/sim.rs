@@ -305,6 +305,10 @@ impl Runtime for Sim {
         bits
     }
 
+    fn id_entropy(&self) -> u64 {
+        self.entropy()
+    }
+
     fn sleep_until(&self, deadline: Instant) -> SimSleep {
         SimSleep::new(Arc::clone(&self.shared), deadline, None)
     }

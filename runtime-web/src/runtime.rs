@@ -51,6 +51,10 @@ impl Runtime for Web {
         random()
     }
 
+    fn id_entropy(&self) -> u64 {
+        self.entropy()
+    }
+
     fn sleep_until(&self, deadline: Instant) -> WebSleep {
         WebSleep::new(deadline)
     }

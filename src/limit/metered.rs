@@ -61,10 +61,8 @@ pub trait Metered: Limiter {
     /// Like [`pause_for`](Self::pause_for), but keeps the capacity that is left, so that a short delay doesn't use up a
     /// daily quota. Endpoints call this when they are paused.
     ///
-    /// The default calls `pause_for`. Override it if that discards capacity, as it does in a token bucket.
-    fn suspend_for(&self, delay: Duration) {
-        self.pause_for(delay);
-    }
+    /// Call `pause_for` here only if that keeps the capacity too. In a token bucket, it doesn't.
+    fn suspend_for(&self, delay: Duration);
 }
 
 /// The estimated cost of a call, taken from a limiter until the real cost is known.

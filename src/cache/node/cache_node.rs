@@ -47,6 +47,20 @@ pub type NodeFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, NodeError>> +
 ///         self.node.insert(key, value, ttl)
 ///     }
 ///
+///     fn insert_if<'a>(
+///         &'a self,
+///         key: &'a [u8],
+///         expected: Option<&'a [u8]>,
+///         value: &'a [u8],
+///         ttl: Option<Duration>,
+///     ) -> NodeFuture<'a, bool> {
+///         self.node.insert_if(key, expected, value, ttl)
+///     }
+///
+///     fn has_atomic_insert_if(&self) -> bool {
+///         self.node.has_atomic_insert_if()
+///     }
+///
 ///     fn remove<'a>(&'a self, key: &'a [u8]) -> NodeFuture<'a, bool> {
 ///         self.node.remove(key)
 ///     }
@@ -87,32 +101,22 @@ pub trait CacheNode: Send + Sync + 'static {
     /// Stores `value` if the current value of `key` is `expected`, where `None` means no value. Returns
     /// whether it did. Loads and repairs use this, so that they don't overwrite newer values.
     ///
-    /// The default implementation is not atomic: it reads, then writes, and overwrites what was written in between. If
-    /// the backend has an atomic operation, use that.
+    /// Use the backend's atomic operation. If it has none, read and then write, and return `false`
+    /// from [`has_atomic_insert_if`](Self::has_atomic_insert_if). That can overwrite what was
+    /// written in between.
     fn insert_if<'a>(
         &'a self,
         key: &'a [u8],
         expected: Option<&'a [u8]>,
         value: &'a [u8],
         ttl: Option<Duration>,
-    ) -> NodeFuture<'a, bool> {
-        Box::pin(async move {
-            if self.get(key).await?.as_deref() != expected {
-                return Ok(false);
-            }
-            self.insert(key, value, ttl).await?;
-            Ok(true)
-        })
-    }
+    ) -> NodeFuture<'a, bool>;
 
-    /// Returns whether [`insert_if`](Self::insert_if) is atomic across all clients. Default:
-    /// `false`.
+    /// Returns whether [`insert_if`](Self::insert_if) is atomic across all clients.
     ///
     /// Only then can a cache extend the life of a tag without the risk of undoing its invalidation.
     /// On other nodes, tagged values may expire early.
-    fn has_atomic_insert_if(&self) -> bool {
-        false
-    }
+    fn has_atomic_insert_if(&self) -> bool;
 
     /// Performs several writes and returns their results in order, or a single error if all of them failed. The default
     /// implementation makes one call per write, concurrently.

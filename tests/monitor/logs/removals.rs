@@ -116,6 +116,8 @@ impl Locked {
 }
 
 impl CacheNode for Locked {
+    mtaio_test::non_atomic_insert_if!();
+
     fn get<'a>(&'a self, _: &'a [u8]) -> NodeFuture<'a, Option<Vec<u8>>> {
         Self::reject()
     }

@@ -80,6 +80,10 @@ impl Runtime for Coarse {
         self.0.entropy()
     }
 
+    fn id_entropy(&self) -> u64 {
+        self.0.id_entropy()
+    }
+
     fn sleep_until(&self, deadline: Instant) -> CoarseSleep {
         CoarseSleep(Box::pin(self.0.sleep_until(next_tick(deadline))))
     }

@@ -157,6 +157,10 @@ impl Runtime for Faulty {
         self.inner.entropy()
     }
 
+    fn id_entropy(&self) -> u64 {
+        self.inner.id_entropy()
+    }
+
     fn sleep_until(&self, deadline: Instant) -> Self::Sleep {
         self.inner.sleep_until(deadline)
     }

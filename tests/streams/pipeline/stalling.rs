@@ -48,6 +48,10 @@ impl Runtime for Stalling {
         self.sim.entropy()
     }
 
+    fn id_entropy(&self) -> u64 {
+        self.sim.id_entropy()
+    }
+
     fn sleep_until(&self, deadline: Instant) -> Timer {
         let sleep = Box::pin(self.sim.sleep_until(deadline.saturating_sub(self.stalled())));
         Timer { rt: self.clone(), deadline, sleep }

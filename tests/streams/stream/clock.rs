@@ -65,6 +65,10 @@ impl Runtime for Clock {
         4
     }
 
+    fn id_entropy(&self) -> u64 {
+        self.entropy()
+    }
+
     fn sleep_until(&self, _: Instant) -> Never {
         self.0.timers.fetch_add(1, Ordering::SeqCst);
         Never(pending())

@@ -185,6 +185,10 @@ impl Runtime for DropsFirstTask {
         self.rt.entropy()
     }
 
+    fn id_entropy(&self) -> u64 {
+        self.rt.id_entropy()
+    }
+
     fn sleep_until(&self, at: Instant) -> Self::Sleep {
         self.rt.sleep_until(at)
     }

@@ -84,6 +84,10 @@ impl Runtime for Rt {
         draw.wrapping_mul(0x9e37_79b9_7f4a_7c15)
     }
 
+    fn id_entropy(&self) -> u64 {
+        self.entropy()
+    }
+
     fn sleep_until(&self, at: Instant) -> Timer {
         Timer { rt: self.clone(), at, fired: None }
     }

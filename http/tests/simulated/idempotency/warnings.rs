@@ -29,6 +29,8 @@ fn denied<'a, T: Send + 'a>(key: &[u8]) -> NodeFuture<'a, T> {
 }
 
 impl CacheNode for Denying {
+    mtaio_test::non_atomic_insert_if!();
+
     fn get<'a>(&'a self, key: &'a [u8]) -> NodeFuture<'a, Option<Vec<u8>>> {
         denied(key)
     }

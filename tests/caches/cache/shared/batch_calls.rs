@@ -136,6 +136,8 @@ struct Simple<R: Runtime> {
 }
 
 impl<R: Runtime> CacheNode for Simple<R> {
+    mtaio_test::non_atomic_insert_if!();
+
     fn get<'a>(&'a self, key: &'a [u8]) -> NodeFuture<'a, Option<Vec<u8>>> {
         self.node.get(key)
     }

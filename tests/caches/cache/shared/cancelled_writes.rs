@@ -14,6 +14,8 @@ struct Gated<R: Runtime> {
 }
 
 impl<R: Runtime> CacheNode for Gated<R> {
+    mtaio_test::non_atomic_insert_if!();
+
     fn get<'a>(&'a self, key: &'a [u8]) -> NodeFuture<'a, Option<Vec<u8>>> {
         self.node.get(key)
     }

@@ -18,6 +18,8 @@ use crate::cache::shared::{over, three};
 struct Always<F>(F);
 
 impl<F: Fn() -> NodeError + Send + Sync + 'static> CacheNode for Always<F> {
+    mtaio_test::non_atomic_insert_if!();
+
     fn get<'a>(&'a self, _key: &'a [u8]) -> NodeFuture<'a, Option<Vec<u8>>> {
         Box::pin(async { Err((self.0)()) })
     }

@@ -54,6 +54,8 @@ impl<R: Runtime> Picky<R> {
 }
 
 impl<R: Runtime> CacheNode for Picky<R> {
+    mtaio_test::non_atomic_insert_if!();
+
     fn get<'a>(&'a self, key: &'a [u8]) -> NodeFuture<'a, Option<Vec<u8>>> {
         if self.denies_all.load(Ordering::Relaxed) {
             return Box::pin(async { Err(NodeError::refused("WRONGPASS")) });

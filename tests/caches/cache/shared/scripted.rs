@@ -166,6 +166,10 @@ impl CacheNode for Connection {
         self.call(move |node| node.insert_if(key, expected, value, ttl))
     }
 
+    fn has_atomic_insert_if(&self) -> bool {
+        false
+    }
+
     fn remove<'a>(&'a self, key: &'a [u8]) -> NodeFuture<'a, bool> {
         self.call(move |node| node.remove(key))
     }

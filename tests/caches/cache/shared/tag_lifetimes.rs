@@ -99,10 +99,12 @@ async fn a_node_without_atomic_writes_gets_no_extension<R: Runtime>(rt: R) {
     assert_eq!(cache.stats().writes, 3, "expected two values and one generation");
 }
 
-/// A node with only the required methods.
+/// A node without an atomic `insert_if`.
 struct Basic<N>(N);
 
 impl<N: CacheNode> CacheNode for Basic<N> {
+    mtaio_test::non_atomic_insert_if!();
+
     fn get<'a>(&'a self, key: &'a [u8]) -> NodeFuture<'a, Option<Vec<u8>>> {
         self.0.get(key)
     }

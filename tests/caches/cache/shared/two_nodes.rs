@@ -185,6 +185,8 @@ fn nothing_is_handed_over_after_a_clear() {
 struct Large<R: Runtime>(Node<R>, R);
 
 impl<R: Runtime> CacheNode for Large<R> {
+    mtaio_test::non_atomic_insert_if!();
+
     fn get<'a>(&'a self, key: &'a [u8]) -> NodeFuture<'a, Option<Vec<u8>>> {
         self.0.get(key)
     }

@@ -44,6 +44,10 @@ impl Runtime for Clock {
         self.rt.entropy()
     }
 
+    fn id_entropy(&self) -> u64 {
+        self.rt.id_entropy()
+    }
+
     fn sleep_until(&self, deadline: Instant) -> Self::Sleep {
         self.rt.sleep_until(deadline)
     }

@@ -104,6 +104,10 @@ impl Runtime for Early {
         self.rt.entropy()
     }
 
+    fn id_entropy(&self) -> u64 {
+        self.rt.id_entropy()
+    }
+
     fn sleep_until(&self, deadline: Instant) -> EarlySleep {
         let sleep = Box::pin(self.rt.sleep_until(EarlySleep::early(&self.rt, deadline)));
         let is_hasty = Arc::clone(&self.is_hasty);

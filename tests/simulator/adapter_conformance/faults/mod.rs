@@ -106,6 +106,10 @@ impl Runtime for Faulty {
         self.fault.entropy(&self.rt)
     }
 
+    fn id_entropy(&self) -> u64 {
+        self.entropy()
+    }
+
     fn sleep_until(&self, deadline: Instant) -> BoxSleep {
         self.fault.sleep_until(&self.rt, deadline)
     }

@@ -77,6 +77,10 @@ impl<R: Runtime> Runtime for Probe<R> {
         self.asked.bits.load(Ordering::SeqCst)
     }
 
+    fn id_entropy(&self) -> u64 {
+        self.entropy()
+    }
+
     fn sleep_until(&self, deadline: Instant) -> R::Sleep {
         note(&self.asked.sleep);
         self.rt.sleep_until(deadline)

@@ -69,6 +69,10 @@ impl<R: Runtime, H: Hooks> Runtime for Hooked<R, H> {
         self.hooks.entropy(&self.rt)
     }
 
+    fn id_entropy(&self) -> u64 {
+        self.entropy()
+    }
+
     fn sleep_until(&self, deadline: Instant) -> R::Sleep {
         self.hooks.sleep_until(&self.rt, deadline)
     }

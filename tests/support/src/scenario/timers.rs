@@ -54,6 +54,10 @@ impl<R: Runtime> Runtime for TimerCounter<R> {
         self.rt.entropy()
     }
 
+    fn id_entropy(&self) -> u64 {
+        self.rt.id_entropy()
+    }
+
     fn sleep_until(&self, deadline: Instant) -> Self::Sleep {
         self.times_set.fetch_add(1, Ordering::SeqCst);
         CountedSleep {
