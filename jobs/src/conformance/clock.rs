@@ -48,6 +48,10 @@ impl Runtime for ShiftedClock {
         self.rt.entropy()
     }
 
+    fn id_entropy(&self) -> u64 {
+        self.rt.id_entropy()
+    }
+
     fn sleep_until(&self, deadline: Instant) -> Self::Sleep {
         self.rt.sleep_until(deadline)
     }

@@ -118,7 +118,7 @@ pub(super) async fn hosts(service: &Service) {
             }
         }
 
-        let parts = breakers.parts();
+        let parts = breakers.all_parts();
         let live: Vec<_> = parts.iter().filter_map(|part| part.key().cloned()).collect();
         known
             .iter()

@@ -98,6 +98,10 @@ impl<P: Pool> Runtime for TestClock<P> {
         self.0.rt.entropy()
     }
 
+    fn id_entropy(&self) -> u64 {
+        self.0.rt.id_entropy()
+    }
+
     fn sleep_until(&self, deadline: Instant) -> TestSleep {
         let duration = deadline.saturating_duration_since(self.now());
         TestSleep(if duration <= MAX_RACE {

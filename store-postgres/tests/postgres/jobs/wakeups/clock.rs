@@ -44,6 +44,10 @@ impl Runtime for Clock {
         self.tokio.entropy()
     }
 
+    fn id_entropy(&self) -> u64 {
+        self.tokio.id_entropy()
+    }
+
     fn sleep_until(&self, deadline: Instant) -> Timer {
         Timer { clock: self.clone(), deadline }
     }
