@@ -14,6 +14,7 @@ use crate::choice::SplitMix64;
 /// ```
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[doc(alias = "scheduler")]
+#[non_exhaustive]
 pub enum Schedule {
     /// Picks a task uniformly at random. It is fair: every task runs eventually. This finds
     /// most bugs.

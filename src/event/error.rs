@@ -41,6 +41,7 @@ impl Error for Failure {
 
 /// How a handler failed.
 #[derive(Debug)]
+#[non_exhaustive]
 pub enum HandlerError {
     /// The handler returned an error.
     Failed(BoxError),

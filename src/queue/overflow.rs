@@ -6,6 +6,7 @@ use crate::config::{ConfigError, check};
 #[doc(alias = "load shedding")]
 #[doc(alias = "backpressure")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
 pub enum Overflow {
     /// The put waits for room (backpressure).
     Block(usize),

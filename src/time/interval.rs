@@ -66,6 +66,7 @@ pub struct Interval<R: Runtime = DynRuntime> {
 /// `try_spawn_every` does.
 #[doc(alias = "MissedTickBehavior")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum MissedTick {
     /// Catches up by firing the missed ticks immediately. In the long run there are as many ticks as periods.
     #[default]

@@ -13,6 +13,7 @@ pub struct Report {
 
 /// The result of one check.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum Verdict {
     /// The requirement holds.
     Passed,

@@ -57,6 +57,7 @@ struct State {
 
 /// The connection to a [`FaultNode`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
 pub enum Link {
     /// Calls get through normally.
     Up,

@@ -173,6 +173,7 @@ async fn jitter_stays_within_its_bounds<R: Runtime>(rt: R) {
                     Jitter::None | Jitter::Full => Duration::ZERO..=plain,
                     Jitter::Equal => plain / 2..=plain,
                     Jitter::Decorrelated => first..=(last * 3).min(max),
+                    other => panic!("{other:?} has no expected bounds"),
                 };
                 assert!(bounds.contains(&delay), "{jitter:?}: {delay:?} is not in {bounds:?}");
                 last = delay;
