@@ -1,4 +1,4 @@
-//! The exact bytes of tags and refresh claims, which processes of every release since commit 5db1593d share.
+//! The exact bytes of tags, refresh claims and the marker of a `clear`, which all releases share.
 
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
@@ -31,6 +31,13 @@ const TAGGED_VALUE: &[u8] = b"\
     \xe0\xbbKc\xa27\xb4\xa6_\xa3-\x1cZ{";
 
 const CLAIM_KEY: &[u8] = b"mtaio:v1\0refresh:1";
+
+const CLEAR_KEY: &[u8] = b"mtaio:v1\0cleared";
+/// The marker of a `clear` one second after [`NOW`].
+const CLEAR_MARKER: &[u8] = b"\
+    mt\x01\x02\x01\x00\x00\x00\x00\x7e\x41\xb7\x3c\xe3\xfa\x18\xb5\x81\xca\x15\
+    \xde\xd8\x14\x6f\x00\xd6\x88\xaf\x4a\xe3\xfa\x18\x10\x00\x00\x00\
+    mtaio:v1\0cleared\x50\xd3\xbd\xef\xe4\x07\x6e\xc1";
 
 fn open(rt: &Sim) -> (MemoryNode, DistributedCache<u32, u32>) {
     rt.set_wall_clock(UNIX_EPOCH + NOW);
@@ -89,5 +96,30 @@ fn a_refresh_claim_is_honored_and_written_under_the_same_key() {
         assert_eq!(node.get(CLAIM_KEY).await.unwrap().map(|token| token.len()), Some(8));
         rt.sleep(SECOND).await;
         assert_eq!(shared.get(&1).await.unwrap(), Some(8));
+    });
+}
+
+#[test]
+fn a_clear_marker_is_honored_and_written_in_the_same_form() {
+    Sim::run(0, |rt| async move {
+        let (node, shared) = open(&rt);
+        let cache = LayeredCache::builder(&shared).build().unwrap();
+        let load = async || {
+            rt.sleep(2 * SECOND).await;
+            node.insert(CLEAR_KEY, CLEAR_MARKER, None).await.unwrap();
+            io::Result::Ok(Some(7))
+        };
+
+        assert_eq!(cache.get_or_load(&1, load).await.unwrap(), Some(7));
+        assert_eq!(shared.get(&1).await.unwrap(), None, "the load began before the `clear`");
+        cache.get_or_load(&2, load).await.unwrap();
+        assert_eq!(shared.get(&2).await.unwrap(), Some(7), "the load began after the `clear`");
+
+        // The times, the writer and the checksum differ.
+        let form = |bytes: &[u8]| [&bytes[..8], &bytes[32..bytes.len() - 8]].concat();
+        shared.clear().await.unwrap();
+        let written = node.get(CLEAR_KEY).await.unwrap().unwrap();
+        assert_ne!(written, CLEAR_MARKER);
+        assert_eq!(form(&written), form(CLEAR_MARKER));
     });
 }
