@@ -73,7 +73,7 @@ fn keys_that_came_and_went_do_not_silence_a_new_label() {
         registry.watch_per_key("hosts", &breakers, CircuitBreaker::stats).unwrap();
         let rule = Rule::above("errors", Signal::increase("errors_total", SECOND * 60), 100.0);
         let builder = Monitor::builder(&rt).registry(&registry).without_system();
-        let monitor = builder.interval(SECOND * 30).rule(rule).start().unwrap();
+        let monitor = builder.interval(SECOND * 30).keep(360, 5_000).rule(rule).start().unwrap();
         let page = Page::new(&rt, "shop", &registry).monitor(&monitor);
 
         for host in 0..550 {

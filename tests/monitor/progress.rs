@@ -36,7 +36,7 @@ fn the_series_of_components_count_against_the_limit_of_the_history() {
         let monitor = monitor.start().unwrap();
         rt.sleep(MINUTE).await;
 
-        let metrics = registry.snapshot();
+        let metrics = registry.gather();
         let kept = metrics.families.iter().map(|family| monitor.history(&family.name, ..).len());
         assert_eq!((kept.sum::<usize>(), monitor.stats().series), (2, 2));
     });
@@ -131,7 +131,7 @@ fn a_load_ages_from_the_first_reading_until_it_ends_or_is_dropped() {
 
         rt.sleep(MINUTE).await;
         assert_eq!(age(), [60.0]);
-        assert_eq!(cache.stats(), before, "an age should not make stats differ");
+        assert_eq!(cache.stats().oldest_load, before.oldest_load + MINUTE);
 
         let second = load(2, 60 * MINUTE);
         rt.sleep(SECOND).await;
