@@ -36,6 +36,11 @@ macro_rules! groups {
 groups!(spawn, wakers, clock, sleep, reset, cancel, panic, blocking, context, entropy, gone);
 
 #[cfg(feature = "net")]
+pub(super) fn network() -> impl Iterator<Item = Check> + Clone {
+    net::CHECKS.iter().copied()
+}
+
+#[cfg(feature = "net")]
 pub(super) fn network_entries<H: Host<Runtime: crate::Network>>() -> impl Iterator<Item = Entry<H>>
 {
     network().zip(net::runs()).map(|(check, run)| Entry { check, run })
