@@ -8,7 +8,7 @@ use futures::future::join_all;
 use mtaio::cache::{DistributedCache, LayeredCache, MemoryNode, TtlCache};
 use mtaio::event::Topics;
 use mtaio::keyed::Debouncer;
-use mtaio::monitor::{Monitor, Page, Registry, Rule, Signal, Stats};
+use mtaio::monitor::{Monitor, Registry, Rule, Signal, Stats};
 use mtaio::policy::Batcher;
 use mtaio::queue::{Overflow, Queue, QueueStats};
 use mtaio::supervisor::Supervisor;

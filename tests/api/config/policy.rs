@@ -1,6 +1,5 @@
 use std::time::Duration;
 
-use mtaio::ConfigError;
 use mtaio::limit::ConcurrencyLimiter;
 use mtaio::policy::{
     Always, Batcher, BreakerConfig, BreakerSettings, BudgetSettings, CircuitBreaker, Fallback,

@@ -13,17 +13,16 @@ use mtaio::event::{HandlerError, PublishError};
 use mtaio::executor::{GatherError, RunError};
 use mtaio::keyed::DebouncerError;
 use mtaio::limit::{AcquireError, WeightError};
-use mtaio::monitor::{Monitor, Unsupported};
+use mtaio::monitor::Unsupported;
 use mtaio::observable::Conflict;
 use mtaio::pipeline::{PipelineError, ServeError};
-use mtaio::policy::{Batcher, BatcherError, BreakerError, GaveUp, Policy, PolicyError, Retry};
+use mtaio::policy::{BatcherError, BreakerError, GaveUp, Policy, PolicyError, Retry};
 use mtaio::queue::{BatchWriter, Closed, PutError};
 use mtaio::scope::ScopeError;
 use mtaio::supervisor::TriggerError;
 use mtaio::time::{CascadeError, Elapsed, GroupError, timeout};
 use mtaio::{
     ConfigError, Error, JoinError, ResourceScope, RetryAfter, Retryable, Runtime, RuntimeExt,
-    TtlCache,
 };
 use mtaio_sim::Sim;
 

@@ -5,7 +5,7 @@ use std::future::pending;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use futures::{StreamExt as _, stream};
-use mtaio::pipeline::{Batch, Broker, BrokerSource, Emit, Letter, Outcome, Parallel, Reply};
+use mtaio::pipeline::{Batch, Broker, BrokerSource, Emit, Outcome, Parallel, Reply};
 use mtaio::pipeline::{Source, Stage, StageList, Transform, pipeline};
 use mtaio::policy::Retry;
 use mtaio::{CancellationToken, RuntimeExt};

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use futures_util::stream;
-use mtaio::pipeline::{Batch, Letter, Parallel, PipelineError, RunEnd, Stage, pipeline};
+use mtaio::pipeline::{Letter, Parallel, PipelineError, RunEnd, Stage, pipeline};
 use mtaio::policy::Retry;
 use mtaio::{ConfigError, Retryable, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
