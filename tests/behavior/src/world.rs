@@ -115,6 +115,10 @@ impl Runtime for World {
         self.draw(self.now())
     }
 
+    fn id_entropy(&self) -> u64 {
+        self.entropy()
+    }
+
     fn now(&self) -> Instant {
         self.sim.now()
     }

@@ -31,20 +31,15 @@ pub(crate) async fn run(w: World) -> Result<(), Error> {
 
 async fn submit(w: &World, executor: &TaskExecutor, id: u64) -> Result<u64, Error> {
     let work = task(w, id);
-    let methods = "spawn run when_ready gather detach_on_drop background try_spawn";
+    let methods = "spawn run when_ready gather detach_on_drop background";
     Ok(match w.choose("submit", methods) {
         "spawn" => executor.spawn_named("task", work).await??,
         "run" => executor.run(work).await??,
         "when_ready" => executor.spawn_when_ready(work).await?.await??,
         "gather" => executor.gather([work, task(w, id + 100)]).await?[0],
         "detach_on_drop" => executor.spawn_named("task", work).detach_on_drop().await??,
-        "background" => {
-            executor.spawn_background("task", async { work.await.map(drop) });
-            id
-        }
         _ => {
-            #[allow(deprecated, reason = "unlike its replacement, it passes on the deadline")]
-            executor.try_spawn("task", async { work.await.map(drop) });
+            executor.spawn_background("task", async { work.await.map(drop) });
             id
         }
     })
