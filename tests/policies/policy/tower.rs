@@ -126,7 +126,7 @@ async fn each_attempt_waits_for_the_service_to_be_ready<R: Runtime>(rt: R) {
 
 async fn a_request_without_clone_works_without_retries<R: Runtime>(rt: R) {
     let breaker =
-        CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), BreakerConfig::new()).unwrap();
+        CircuitBreaker::with_runtime(&DynRuntime::new(&rt), BreakerConfig::new()).unwrap();
     let permits = ConcurrencyLimiter::new(&rt, 1).unwrap();
     let policy = Policy::builder(&rt)
         .breaker(&breaker)
@@ -170,7 +170,7 @@ async fn parts_are_layers<R: Runtime>(rt: R) {
     assert_eq!(ask(&mut service, Request { failures: 1, ..request(2) }).await, Ok(2));
 
     let config = BreakerConfig::new().window(1).min_calls(1).open_for(LONG);
-    let breaker = CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), config).unwrap();
+    let breaker = CircuitBreaker::with_runtime(&DynRuntime::new(&rt), config).unwrap();
     let inner = Strict::new(&rt);
     let calls = inner.calls.clone();
     let mut service = tower::breaker(&breaker).layer(inner);
@@ -197,7 +197,7 @@ async fn parts_are_layers<R: Runtime>(rt: R) {
 
 async fn a_loop_over_a_single_stage_yields<R: Runtime>(rt: R) {
     let breaker =
-        CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), BreakerConfig::new()).unwrap();
+        CircuitBreaker::with_runtime(&DynRuntime::new(&rt), BreakerConfig::new()).unwrap();
     breaker.force_open();
     let mut service = tower::breaker(&breaker).layer(Strict::new(&rt));
     // The inner service is not called, so it need not be ready.

@@ -89,11 +89,10 @@ fn per_key<R: Runtime, T: InUse + 'static>(
 /// An open breaker, a held permit, a waiting caller or missing tokens keep an idle key's component alive.
 async fn components_in_use_are_not_evicted<R: Runtime>(rt: R) {
     const OPEN: BreakerConfig = BreakerConfig::new().window(1).open_for(LONG);
-    let breakers =
-        per_key(&rt, |rt| CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(rt), OPEN));
+    let breakers = per_key(&rt, |rt| CircuitBreaker::with_runtime(&DynRuntime::new(rt), OPEN));
     let policies: PerKey<_, BoxPolicy<(), ()>> = per_key(&rt, |rt| {
         let policy = Policy::builder(rt)
-            .breaker(&CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(rt), OPEN)?)
+            .breaker(&CircuitBreaker::with_runtime(&DynRuntime::new(rt), OPEN)?)
             .timeout(LONG);
         Ok(policy.build()?.boxed())
     });
@@ -140,9 +139,8 @@ in_virtual_time!(
 fn an_open_breaker_is_evicted_once_it_would_admit_a_probe() {
     Sim::run(0, |rt| async move {
         let config = BreakerConfig::new().window(1).open_for(Duration::from_secs(60));
-        let breakers = per_key(&rt, move |rt| {
-            CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(rt), config)
-        });
+        let breakers =
+            per_key(&rt, move |rt| CircuitBreaker::with_runtime(&DynRuntime::new(rt), config));
         breakers.get("down").try_begin().unwrap().failure();
         rt.sleep(Duration::from_secs(59)).await;
         assert_eq!(sweep(&rt, &breakers).await, 2);

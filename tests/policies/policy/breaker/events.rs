@@ -19,10 +19,7 @@ fn listened<R: Runtime>(rt: &R, config: BreakerConfig) -> (CircuitBreaker, Heard
         let heard = Arc::clone(&heard);
         move |event: &PolicyEvent| heard.lock().unwrap_or_else(PoisonError::into_inner).push(*event)
     });
-    (
-        CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(rt), config).expect("valid settings"),
-        heard,
-    )
+    (CircuitBreaker::with_runtime(&DynRuntime::new(rt), config).expect("valid settings"), heard)
 }
 
 fn take(heard: &Heard) -> Vec<PolicyEvent> {
@@ -71,9 +68,8 @@ fn a_listener_may_reenter_and_panic() {
                 panic!("on purpose, at {event:?}");
             }
         });
-        let breaker = own.get_or_init(|| {
-            CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), config).unwrap()
-        });
+        let breaker = own
+            .get_or_init(|| CircuitBreaker::with_runtime(&DynRuntime::new(&rt), config).unwrap());
         for _ in 0..3 {
             open(breaker);
             assert!(!call(breaker, true));
