@@ -10,7 +10,7 @@ mod end;
 mod jobs;
 mod panics;
 mod sleeps;
-mod strict;
+mod subtle;
 mod tasks;
 mod wakers;
 
@@ -104,6 +104,10 @@ impl Runtime for Faulty {
 
     fn entropy(&self) -> u64 {
         self.fault.entropy(&self.rt)
+    }
+
+    fn id_entropy(&self) -> u64 {
+        self.entropy()
     }
 
     fn sleep_until(&self, deadline: Instant) -> BoxSleep {
