@@ -12,7 +12,6 @@ use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_sim::net::{Host, Net};
 
-
 fn up_to(rt: &impl Runtime, millis: u64) -> Duration {
     Duration::from_millis(rt.entropy() % millis)
 }
