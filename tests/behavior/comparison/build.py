@@ -32,7 +32,7 @@ opt-level = 1
 """
 
 # The package's features, each with a path that the libraries need for it. Remove one once the latest baseline has its path.
-FEATURES = {"batch-writer": "Cargo.toml"}
+FEATURES = {"batch-writer": "Cargo.toml", "old-store": "core"}
 
 
 def output(*command, cwd=ROOT, **options):

@@ -4,8 +4,8 @@ use futures_util::future::BoxFuture;
 use mtaio::{Instant, Runtime, RuntimeExt};
 use mtaio_jobs::MemoryStore;
 use mtaio_jobs::store::{
-    Command, Counts, DeadJob, Detail, Ended, Feature, Filter, GroupQuery, GroupStatus, Hold,
-    JobRecord, JobStore, NewJob, Pushed, QueueInfo, RecordPage, Start, StoreError, StoreFuture,
+    Command, Counts, DeadJob, Detail, Ended, Filter, GroupQuery, GroupStatus, Hold,
+    JobRecord, JobStore, NewJob, Pushed, QueueInfo, RecordPage, StoreError, StoreFuture,
     Taken, Update,
 };
 
@@ -71,16 +71,28 @@ impl JobStore for RemoteStore {
         self.inner.wait(queue, since)
     }
 
-    fn supports(&self, feature: Feature) -> bool {
+    #[cfg(feature = "old-store")]
+    fn supports(&self, feature: mtaio_jobs::store::Feature) -> bool {
         self.inner.supports(feature)
     }
 
+    #[cfg(feature = "old-store")]
     forward! {
+        renew(starts: Vec<mtaio_jobs::store::Start>) -> Vec<bool>;
+        repeat(ids: Vec<String>) -> usize;
+    }
+
+    #[cfg(not(feature = "old-store"))]
+    forward! {
+        retry(ids: Vec<String>) -> usize;
+    }
+
+    forward! {
+        find_durable(ids: Vec<String>, detail: Detail) -> Vec<Option<JobRecord>>;
+        queue_names(limit: usize) -> Vec<String>;
         push(job: NewJob) -> Pushed;
-        renew(starts: Vec<Start>) -> Vec<bool>;
         update(updates: Vec<Update>) -> Vec<Hold>;
         dead(after: u64, limit: usize) -> Vec<DeadJob>;
-        repeat(ids: Vec<String>) -> usize;
         remove(ids: Vec<String>) -> usize;
         counts() -> Counts;
         find(ids: Vec<String>, detail: Detail) -> Vec<Option<JobRecord>>;
