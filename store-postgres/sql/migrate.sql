@@ -89,5 +89,5 @@ $sql$; end if;
     end if;
   end loop;
   perform set_config('lock_timeout', caller_lock_timeout, true), set_config('role', caller_role, true);
-{handler}end
+end
 $migrate$;

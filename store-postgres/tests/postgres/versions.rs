@@ -1,7 +1,6 @@
 //! The schema's versions, and the scripts that install them.
 //!
-//! `.ci/compat --run` runs these tests against later releases, whose newest version is higher. So
-//! no test spells out that number: use [`latest_version`].
+//! Tests get the newest version from [`latest_version`], so that a new one doesn't change them.
 
 use mtaio_postgres::Schema;
 
@@ -93,7 +92,7 @@ fn the_latest_version_has_an_installer() {
     assert!(
         Installer::of(version).is_some(),
         "save `migration_sql()` as tests/data/schema_{version}.sql, \
-         and add it to `INSTALLERS` with the hash {hash:#x}"
+         add it to `INSTALLERS` with the hash {hash:#x}, and dump some rows as rows_{version}.sql"
     );
 }
 

@@ -33,7 +33,7 @@ mod shortcuts;
 mod simulated;
 mod sql;
 mod stress;
-mod version_4;
+mod unmigrated;
 mod waiting;
 mod wakeups;
 mod wrong_clocks;
@@ -50,7 +50,7 @@ use parking_lot::Mutex;
 use sqlx::PgPool;
 
 use crate::server::{Server, deadpool, sqlx_pool, unique_schema};
-use crate::versions::{Migration, version_sql};
+use crate::versions::Migration;
 
 /// A time that even an overloaded machine does not need.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -82,11 +82,6 @@ impl<'a> Setup<'a> {
         let schema = unique_schema();
         server.sql(&schema.migration_sql());
         Self::of(server, schema)
-    }
-
-    /// Uses the oldest schema that this release runs on.
-    fn version_4() -> Self {
-        Self::migrated_by(version_sql::<4>)
     }
 
     fn migrated_by(migration: Migration) -> Self {

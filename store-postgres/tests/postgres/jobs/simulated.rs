@@ -19,9 +19,8 @@ use tokio_postgres::{AsyncMessage, Client, NoTls};
 
 use super::ms;
 use crate::server::{Server, unique_schema};
-use crate::versions::{Migration, version_sql};
 
-pub(super) const SEEDS: u64 = 4;
+const SEEDS: u64 = 4;
 
 /// The clock ticks on each read, since a real one doesn't stand still either.
 const INSTALL_CLOCK: &str = "
@@ -139,19 +138,13 @@ impl Connection for Lockstep {
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn the_promises_hold() {
-    check_promises(SEEDS, Schema::migration_sql, &Server::shared().url());
+    check_promises(&Server::shared().url());
 }
 
-#[test]
-#[ignore = "needs PostgreSQL"]
-fn the_promises_hold_on_version_4() {
-    check_promises(1, version_sql::<4>, &Server::shared().url());
-}
-
-pub(super) fn check_promises(seeds: u64, migration: Migration, url: &str) {
-    crate::promises::check(seeds, &|sim, _| {
+pub(super) fn check_promises(url: &str) {
+    crate::promises::check(SEEDS, &|sim, _| {
         let schema = unique_schema();
-        Server::shared().sql(&migration(&schema));
+        Server::shared().sql(&schema.migration_sql());
         let pool = Lockstep::install_via(sim, Server::shared(), &schema, url);
         Box::new(move |host| {
             let mut builder = PostgresJobs::builder(pool.clone()).schema(schema.clone());

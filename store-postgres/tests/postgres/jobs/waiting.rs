@@ -74,38 +74,37 @@ async fn wait_does_not_report_a_success_that_a_failover_undoes() -> anyhow::Resu
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn wait_flushes_once_jobs_have_ended_and_needs_no_grant_on_tables() -> anyhow::Result<()> {
-    for setup in [Setup::version_4(), Setup::new()] {
-        let rt = &setup.rt;
-        let name = setup.schema.name();
-        setup.sql(&format!(
-            "create role {name} login; grant usage on schema {name} to {name};
-             grant execute on all routines in schema {name} to {name}"
-        ));
-        let pool = deadpool(&setup.server.url_as(name), 2);
-        let observer = builder().build(rt, store(rt, &setup.schema, pool))?;
+    let setup = Setup::new();
+    let rt = &setup.rt;
+    let name = setup.schema.name();
+    setup.sql(&format!(
+        "create role {name} login; grant usage on schema {name} to {name};
+         grant execute on all routines in schema {name} to {name}"
+    ));
+    let pool = deadpool(&setup.server.url_as(name), 2);
+    let observer = builder().build(rt, store(rt, &setup.schema, pool))?;
 
-        let queue = setup.queue();
-        let ids = Vec::from_iter((0..100).map(|id| id.to_string()));
-        queue.push_all(ids.iter().map(|id| queue.push(&1).id(id))).await?;
-        run_all(&queue).await?;
-        queue.push(&1).id("unfinished").await?;
-        // The first lookup writes the rows that the shortcuts have left unwritten.
-        assert_eq!(queue.status("unfinished").await?.state, JobState::Waiting);
+    let queue = setup.queue();
+    let ids = Vec::from_iter((0..100).map(|id| id.to_string()));
+    queue.push_all(ids.iter().map(|id| queue.push(&1).id(id))).await?;
+    run_all(&queue).await?;
+    queue.push(&1).id("unfinished").await?;
+    // The first lookup writes the rows that the shortcuts have left unwritten.
+    assert_eq!(queue.status("unfinished").await?.state, JobState::Waiting);
 
-        setup.sql(
-            "create or replace function mtaio._flush() returns void language sql security definer
-             as $$ select nextval('mtaio.job_flush') $$",
-        );
-        let flushes = || setup.sql("select last_value - 1 from mtaio.job_flush");
+    setup.sql(
+        "create or replace function mtaio._flush() returns void language sql security definer
+         as $$ select nextval('mtaio.job_flush') $$",
+    );
+    let flushes = || setup.sql("select last_value - 1 from mtaio.job_flush");
 
-        let polling = timeout(rt, ms(200), observer.wait("unfinished")).await;
-        assert!(!matches!(polling, Ok(Ok(_))), "{polling:?}");
-        observer.statuses(&ids).await?;
-        assert_eq!(flushes(), "0");
+    let polling = timeout(rt, ms(200), observer.wait("unfinished")).await;
+    assert!(!matches!(polling, Ok(Ok(_))), "{polling:?}");
+    observer.statuses(&ids).await?;
+    assert_eq!(flushes(), "0");
 
-        let statuses = try_join_all(ids.iter().map(|id| observer.wait(id))).await?;
-        assert!(statuses.iter().all(|status| status.state == JobState::Succeeded));
-        assert_eq!(flushes(), "4", "up to 32 jobs should share a flush");
-    }
+    let statuses = try_join_all(ids.iter().map(|id| observer.wait(id))).await?;
+    assert!(statuses.iter().all(|status| status.state == JobState::Succeeded));
+    assert_eq!(flushes(), "4", "up to 32 jobs should share a flush");
     Ok(())
 }

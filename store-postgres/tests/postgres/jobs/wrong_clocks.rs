@@ -27,25 +27,24 @@ fn set_clock_ahead(setup: &Setup<'_>, seconds: i64) {
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn resume_releases_the_jobs_that_wait_for_a_rate() -> Result<()> {
-    for setup in [Setup::new(), Setup::version_4()] {
-        let queue = setup.build(builder().rate_per_group(Rate::per_minute(1)?));
-        assert!(!queue.group("").resume().await?, "nothing should be blocked yet");
-        set_clock_ahead(&setup, DAY);
-        queue.push(&1).await?;
-        queue.push(&1).group("acme").await?;
-        assert_eq!(run_all(&queue).await?, [1, 1]);
+    let setup = Setup::new();
+    let queue = setup.build(builder().rate_per_group(Rate::per_minute(1)?));
+    assert!(!queue.group("").resume().await?, "nothing should be blocked yet");
+    set_clock_ahead(&setup, DAY);
+    queue.push(&1).await?;
+    queue.push(&1).group("acme").await?;
+    assert_eq!(run_all(&queue).await?, [1, 1]);
 
-        // The rate's minute is over, by a right clock.
-        set_clock_ahead(&setup, 120);
-        queue.push(&2).await?;
-        queue.push(&3).group("acme").await?;
-        assert_eq!(run_all(&queue).await?, [0; 0]);
+    // The rate's minute is over, by a right clock.
+    set_clock_ahead(&setup, 120);
+    queue.push(&2).await?;
+    queue.push(&3).group("acme").await?;
+    assert_eq!(run_all(&queue).await?, [0; 0]);
 
-        assert!(queue.group("").resume().await?);
-        assert_eq!(run_all(&queue).await?, [2]);
-        assert!(queue.group("acme").resume().await?);
-        assert_eq!(run_all(&queue).await?, [3]);
-    }
+    assert!(queue.group("").resume().await?);
+    assert_eq!(run_all(&queue).await?, [2]);
+    assert!(queue.group("acme").resume().await?);
+    assert_eq!(run_all(&queue).await?, [3]);
     Ok(())
 }
 

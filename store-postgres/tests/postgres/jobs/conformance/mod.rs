@@ -12,11 +12,10 @@ use mtaio_tokio::Tokio;
 use self::clock::TestClock;
 use super::{ms, soak, store};
 use crate::server::{PgBouncer, Server, deadpool, sqlx_pool, unique_schema};
-use crate::versions::Migration;
 
-pub(super) const READ_COMMITTED: &str = "read%5C%20committed";
+const READ_COMMITTED: &str = "read%5C%20committed";
 const REPEATABLE_READ: &str = "repeatable%5C%20read";
-pub(super) const SERIALIZABLE: &str = "serializable";
+const SERIALIZABLE: &str = "serializable";
 
 /// The number of random steps on each new queue. Long runs build up more state. Short ones check delays more strictly,
 /// because the model allows any delay once the suite has made its wall clock jump.
@@ -47,9 +46,9 @@ impl Route {
     }
 }
 
-fn migrated(migration: Migration) -> Schema {
+fn migrated() -> Schema {
     let schema = unique_schema();
-    Server::shared().sql(&migration(&schema));
+    Server::shared().sql(&schema.migration_sql());
     schema
 }
 
@@ -60,12 +59,11 @@ async fn execute(pool: &impl Pool, sql: &str, params: &[Param<'_>]) {
 
 pub(super) async fn matches_the_model<P: Pool>(
     rt: impl Runtime,
-    migration: Migration,
     route: Route,
     pool: fn(&str) -> P,
 ) {
     let server = Server::shared();
-    let schema = migrated(migration);
+    let schema = migrated();
     let (mut url, mut pooler) = route.open(&schema);
     let clock = TestClock::install(&rt, server, &schema, pool(&server.url()));
     let admin = pool(&server.url());
@@ -97,12 +95,12 @@ pub(super) fn tokio() -> Tokio {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs PostgreSQL"]
 async fn the_store_follows_the_rules_under_serializable_isolation() {
-    check_rules(Schema::migration_sql, Route::Direct(SERIALIZABLE)).await;
+    check_rules(Route::Direct(SERIALIZABLE)).await;
 }
 
-pub(super) async fn check_rules(migration: Migration, route: Route) {
+pub(super) async fn check_rules(route: Route) {
     let rt = tokio();
-    let schema = migrated(migration);
+    let schema = migrated();
     let (url, _pooler) = route.open(&schema);
     let store = store(&rt, &schema, deadpool(&url, 4));
     Suite::new(&rt).times(ms(600), ms(100)).check_rules(store).await;
@@ -112,21 +110,19 @@ pub(super) async fn check_rules(migration: Migration, route: Route) {
 #[ignore = "needs PostgreSQL"]
 async fn random_calls_with_tokio_postgres() {
     let route = Route::Direct(READ_COMMITTED);
-    matches_the_model(tokio(), Schema::migration_sql, route, |url| deadpool(url, 1)).await;
+    matches_the_model(tokio(), route, |url| deadpool(url, 1)).await;
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn random_calls_with_sqlx_on_tokio() {
     let route = Route::Direct(REPEATABLE_READ);
-    matches_the_model(tokio(), Schema::migration_sql, route, |url| sqlx_pool(url, 1)).await;
+    matches_the_model(tokio(), route, |url| sqlx_pool(url, 1)).await;
 }
 
 #[test]
 #[ignore = "needs PostgreSQL"]
 fn random_calls_with_sqlx_on_smol() {
     let route = Route::Direct(SERIALIZABLE);
-    smol::block_on(matches_the_model(Smol::global(), Schema::migration_sql, route, |url| {
-        sqlx_pool(url, 1)
-    }));
+    smol::block_on(matches_the_model(Smol::global(), route, |url| sqlx_pool(url, 1)));
 }

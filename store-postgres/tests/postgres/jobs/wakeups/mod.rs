@@ -189,13 +189,6 @@ with_driver!(pushes_wake_diesel_async, |url| PostgresJobs::builder(diesel_pool(u
 with_driver!(pushes_wake_deadpool, |url| PostgresJobs::builder(deadpool(url, 1))
     .listen_with(listener(url)));
 
-#[tokio::test]
-#[ignore = "needs PostgreSQL"]
-async fn pushes_wake_workers_on_version_4() -> anyhow::Result<()> {
-    let setup = Setup::version_4();
-    every_kind_of_push_wakes(&setup, idle_workers(&setup).await?).await
-}
-
 async fn idle_workers<'a>(setup: &'a Setup<'a>) -> anyhow::Result<Workers<'a>> {
     let store = PostgresJobs::builder(sqlx_pool(&setup.server.url(), 2)).listen();
     let workers = Workers::start(setup, store)?;
