@@ -4,11 +4,10 @@ use std::io::Write;
 
 use mtaio::Retryable;
 use mtaio::cache::CacheNode;
-use mtaio_redis_rs::RedisRsNode;
 use mtaio_test::redis::Cluster;
 
 use crate::common::hosts::{on_tokio, watched};
-use crate::connect_to;
+use crate::{connect_to, node_with};
 
 /// With `redis` 1.8.1, that reply panics the connection's task, and all later calls fail.
 #[test]
@@ -18,7 +17,7 @@ fn a_busy_shard_fails_get_many_but_not_the_connection() {
         let cluster = Cluster::start(3);
         on_tokio(async |on| {
             // This node can't replace its connection.
-            let node = RedisRsNode::new(connect_to(&cluster).await);
+            let node = node_with(&on, connect_to(&cluster).await).await;
             let keys: [&[u8]; 4] = [b"{b}1", b"{b}2", b"{c}1", b"{a}1"];
             for key in keys {
                 node.insert(key, key, None).await.unwrap();

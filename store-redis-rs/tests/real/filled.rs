@@ -3,12 +3,11 @@
 #[path = "../../../store-redis/tests/common/full/mod.rs"]
 mod scenarios;
 
-use mtaio_redis_rs::RedisRsNode;
 use mtaio_test::redis::{Cluster, IS_VALKEY};
 
 use self::scenarios::Deployment;
-use crate::common::hosts::{PATIENCE, on_tokio, watched};
-use crate::connect_to;
+use crate::common::hosts::{on_tokio, watched};
+use crate::{connect_to, node_with};
 
 macro_rules! on_clusters {
     ($($module:ident::$scenario:ident,)+) => {
@@ -16,7 +15,7 @@ macro_rules! on_clusters {
         fn run_all() {
             let cluster = Cluster::start(3);
             on_tokio(async |on| {
-                let node = RedisRsNode::new(connect_to(&cluster).await).with_timeout(PATIENCE);
+                let node = node_with(&on, connect_to(&cluster).await).await;
                 $(
                     println!("{}", stringify!($scenario));
                     let servers = &cluster.0;

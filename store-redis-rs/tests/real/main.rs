@@ -19,6 +19,7 @@ mod passwords;
 mod permissions;
 mod streams;
 
+use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -37,8 +38,18 @@ use redis::cluster::{ClusterClient, ClusterClientBuilder};
 use redis::cluster_async::ClusterConnection;
 use redis::{Client, Cmd, RedisFuture, Value};
 
-use crate::common::hosts::{PATIENCE, on_tokio, watched};
+use crate::common::hosts::{On, PATIENCE, on_tokio, watched};
 use crate::common::limits::limits_are_shared;
+
+/// Returns a node that gets the same connection whenever it reconnects.
+async fn node_with<C>(on: &On, connection: C) -> RedisRsNode<C>
+where
+    C: ConnectionLike + Clone + Send + Sync + 'static,
+{
+    let connect = async move || Ok::<_, Infallible>(connection);
+    let Ok(node) = RedisRsNode::connect(&on.rt, connect).await;
+    node.with_timeout(PATIENCE)
+}
 
 async fn connect(server: &Server, parameters: &str) -> ConnectionManager {
     connect_to_port(server.port(), parameters).await
@@ -61,17 +72,17 @@ fn one_server() {
         on_tokio(async |on| {
             let mut server = Server::start();
             for parameters in ["", "?protocol=resp3"] {
-                let node = RedisRsNode::new(connect(&server, parameters).await);
+                let node = node_with(&on, connect(&server, parameters).await).await;
                 node_contract::everything_works(&on.rt, &node).await;
             }
             let network = Network::to(server.port(), ms(10));
-            let node = RedisRsNode::new(connect_to_port(network.port, "").await);
+            let node = node_with(&on, connect_to_port(network.port, "").await).await;
             node_contract::many_keys_are_loaded_together(&on.rt, node).await;
-            let nodes = [connect(&server, "").await, connect(&server, "").await];
-            let [one, other] = nodes.map(RedisRsNode::new);
+            let one = node_with(&on, connect(&server, "").await).await;
+            let other = node_with(&on, connect(&server, "").await).await;
             limits_are_shared(&on.rt, &one, &other).await;
 
-            let node = RedisRsNode::new(connect(&server, "").await).with_max_size(4_000_000);
+            let node = node_with(&on, connect(&server, "").await).await.with_max_size(4_000_000);
             let error = node
                 .insert(b"key", &[1; 4_000_000], None)
                 .await
@@ -305,7 +316,7 @@ fn a_cluster() {
     watched("a_cluster", || {
         let mut cluster = Cluster::start(3);
         on_tokio(async |on| {
-            let node = RedisRsNode::new(connect_to(&cluster).await);
+            let node = node_with(&on, connect_to(&cluster).await).await;
             node_contract::everything_works(&on.rt, &node).await;
 
             let cache = DistributedCache::<u32, String>::builder().node("cache", node.clone());
@@ -326,7 +337,7 @@ fn a_cluster() {
                 );
             }
 
-            let other = RedisRsNode::new(connect_to(&cluster).await);
+            let other = node_with(&on, connect_to(&cluster).await).await;
             limits_are_shared(&on.rt, &node, &other).await;
             node_contract::values_leave_with_their_tag(&on.rt, [node.clone(), other]).await;
 
@@ -340,7 +351,7 @@ fn a_cluster() {
             assert_eq!(left, [None, Some(b"1".to_vec())]);
 
             // A connection to one shard is not enough.
-            let shard = RedisRsNode::new(connect(&cluster.0[0], "").await);
+            let shard = node_with(&on, connect(&cluster.0[0], "").await).await;
             let text = shard.clear(b"").await.unwrap_err().to_string();
             assert!(text.contains("one of 3 shards"), "{text}");
 

@@ -4,18 +4,18 @@
 mod shared;
 
 use mtaio_redis::stream::StreamNode;
-use mtaio_redis_rs::RedisRsNode;
 use mtaio_test::redis::Cluster;
 use redis::cluster::ClusterClientBuilder;
 
-use crate::common::hosts::{PATIENCE, on_tokio, watched};
+use crate::common::hosts::{On, PATIENCE, on_tokio, watched};
+use crate::node_with;
 
-async fn clients(cluster: &Cluster) -> [impl StreamNode + Clone; 2] {
+async fn clients(on: &On, cluster: &Cluster) -> [impl StreamNode + Clone; 2] {
     let urls = cluster.0.iter().map(|server| format!("redis://127.0.0.1:{}", server.port()));
     let client = ClusterClientBuilder::new(urls).response_timeout(PATIENCE).build();
     let client = client.expect("valid settings");
     let connect = async || client.get_async_connection().await.expect("should connect");
-    [connect().await, connect().await].map(RedisRsNode::new)
+    [node_with(on, connect().await).await, node_with(on, connect().await).await]
 }
 
 #[test]
@@ -24,7 +24,7 @@ fn instances_share_a_stream_in_a_cluster() {
     watched("instances_share_a_stream_in_a_cluster", || {
         let cluster = Cluster::start(3);
         on_tokio(async |on| {
-            let [one, other] = clients(&cluster).await;
+            let [one, other] = clients(&on, &cluster).await;
             shared::entries_are_shared(&on.rt, &one, &other).await;
         });
     });
@@ -36,7 +36,7 @@ fn dead_letters_can_be_retried_in_a_cluster() {
     watched("dead_letters_can_be_retried_in_a_cluster", || {
         let cluster = Cluster::start(3);
         on_tokio(async |on| {
-            let [node, _] = clients(&cluster).await;
+            let [node, _] = clients(&on, &cluster).await;
             shared::dead_letters_are_repeated(&on.rt, &node).await;
         });
     });
