@@ -62,7 +62,7 @@ impl Consumer {
     #[doc(alias = "redrive")]
     #[doc(alias = "requeue")]
     pub async fn retry(&self, id: &str) -> Result<bool, StreamError> {
-        Ok(self.group().repeat(id).await?)
+        Ok(self.group().retry(id).await?)
     }
 
     /// Requeues all current dead letters, oldest first, and returns how many it requeued.
@@ -89,36 +89,6 @@ impl Consumer {
             let Some((id, _)) = letters.into_iter().next_back() else { return Ok(count) };
             after = Some(id);
         }
-    }
-
-    /// The former name of [`retry`](Self::retry).
-    ///
-    /// # Errors
-    ///
-    /// The same as for `retry`.
-    ///
-    /// # Cancel safety
-    ///
-    /// The same as for `retry`.
-    #[deprecated(note = "renamed to `retry`")]
-    #[doc(hidden)]
-    pub async fn repeat(&self, id: &str) -> Result<bool, StreamError> {
-        self.retry(id).await
-    }
-
-    /// The former name of [`retry_all`](Self::retry_all).
-    ///
-    /// # Errors
-    ///
-    /// The same as for `retry_all`.
-    ///
-    /// # Cancel safety
-    ///
-    /// The same as for `retry_all`.
-    #[deprecated(note = "renamed to `retry_all`")]
-    #[doc(hidden)]
-    pub async fn repeat_all(&self) -> Result<usize, StreamError> {
-        self.retry_all().await
     }
 
     /// Removes a dead letter. Returns `false` if there is none with this id.

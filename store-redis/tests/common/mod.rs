@@ -30,3 +30,9 @@ pub fn rounds(ordinary: u64) -> u64 {
     let factor = std::env::var("MTAIO_SIM_SEEDS").ok().and_then(|factor| factor.parse().ok());
     ordinary * factor.unwrap_or(1)
 }
+
+/// Parses a file of `tests/data`: one command per line, with `|` after each argument.
+pub fn commands(fixture: &str) -> impl Iterator<Item = Vec<&[u8]>> {
+    let lines = fixture.lines().filter(|line| !line.starts_with('#'));
+    lines.map(|line| line.split_terminator('|').map(str::as_bytes).collect())
+}

@@ -1,16 +1,10 @@
 //! Limits that several instances share on a real server.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use mtaio::cache::{NodeError, NodeFuture};
 use mtaio::limit::{AcquireError, Metered, Rate};
 use mtaio::{Retryable, RuntimeExt};
-use mtaio_redis::limit::{
-    Fallback, SharedConcurrencyLimiter, SharedRateLimiter, SharedRateLimiterBuilder,
-};
-use mtaio_redis::{RedisNode, Script, ScriptNode};
+use mtaio_redis::limit::{Fallback, SharedConcurrencyLimiter, SharedRateLimiter};
 use mtaio_runtime::Runtime;
 use mtaio_test::ms;
 use mtaio_test::redis::Server;
@@ -25,10 +19,9 @@ on_tokio_and_smol!(
     a_lost_instance_keeps_its_permits_for_one_ttl_at_most,
     a_restart_fills_the_bucket,
     costs_and_pauses_are_stored_in_the_first_format,
-    a_suspension_keeps_the_tokens_and_pauses_the_first_release,
+    a_suspension_keeps_the_tokens,
     a_missing_permission_is_an_outage,
     a_server_that_evicts_keys_is_reported,
-    instances_of_the_first_release_share_the_limits,
     the_body_of_a_buffered_loop_can_use_the_same_limiter,
 );
 
@@ -94,27 +87,20 @@ async fn costs_and_pauses_are_stored_in_the_first_format(on: On) {
     assert!(ours.last_error().is_none() && theirs.last_error().is_none());
 }
 
-async fn a_suspension_keeps_the_tokens_and_pauses_the_first_release(on: On) {
+async fn a_suspension_keeps_the_tokens(on: On) {
     let server = Server::start();
     let per_day = Rate::new(1, Duration::from_secs(86_400)).expect("valid rate");
-    let build = |builder: SharedRateLimiterBuilder| {
+    let new = || {
+        let builder = SharedRateLimiter::builder(&on.node(&server), "calls", per_day, 10);
         builder.timeout(PATIENCE).build(&on.rt).expect("valid settings").without_waiting()
     };
-    let new = || build(SharedRateLimiter::builder(&on.node(&server), "calls", per_day, 10));
-    let old =
-        build(SharedRateLimiter::builder(&FirstRelease(on.node(&server)), "calls", per_day, 10));
     let (ours, hour) = (new(), Duration::from_secs(3_600));
     ours.acquire_many(3).await.expect("should be admitted");
     ours.suspend_for(hour);
     let stored = || server.say("GET mtaio:rate:calls");
     on.until("the suspension isn't sent", async || stored().contains("e0 ")).await;
-    for limiter in [new(), old] {
-        let error = limiter.acquire().await.expect_err("the call should fail");
-        assert!(
-            error.retry_after().is_some_and(|after| after > hour / 2 && after <= hour),
-            "{error}"
-        );
-    }
+    let error = new().acquire().await.expect_err("the call should fail");
+    assert!(error.retry_after().is_some_and(|after| after > hour / 2 && after <= hour), "{error}");
 
     // Let the hour pass.
     let stored = stored();
@@ -209,85 +195,4 @@ async fn a_server_that_evicts_keys_is_reported(on: On) {
         on.rt.sleep(ms(50)).await;
         assert_eq!(limiter.stats().may_be_evicted, expected, "{policy}");
     }
-}
-
-/// A client from the first release: it uses the old permit script, and none of the scripts added since.
-#[derive(Clone)]
-struct FirstRelease(RedisNode);
-
-const FIRST_SHARE_PERMITS: Script = Script::new(
-    include_str!("../common/first_share_permits.lua"),
-    "6e53fe3edf283becdc61d4e9d6eaa5c9669ba876",
-);
-
-const FIRST_TAKE_TOKENS: Script = Script::new(
-    include_str!("../common/first_take_tokens.lua"),
-    "5835736b6fc228610502ccad0643c0aefd5624ab",
-);
-
-impl ScriptNode for FirstRelease {
-    fn run_script<'a>(
-        &'a self,
-        script: &'a Script,
-        key: &'a [u8],
-        arguments: &'a [&'a [u8]],
-    ) -> NodeFuture<'a, Vec<i64>> {
-        if script.text().starts_with("-- Divides permits") {
-            return self.0.run_script(&FIRST_SHARE_PERMITS, key, arguments);
-        }
-        if script.text().starts_with("-- Takes tokens") {
-            let reply = self.0.run_script(&FIRST_TAKE_TOKENS, key, arguments);
-            // It never reports a suspension.
-            return Box::pin(async { Ok([reply.await?, vec![0]].concat()) });
-        }
-        Box::pin(async { Err(NodeError::refused("the first release has no such script")) })
-    }
-}
-
-async fn instances_of_the_first_release_share_the_limits(on: On) {
-    const LIMIT: u32 = 10;
-
-    let server = Server::start();
-    let in_use = Arc::new(AtomicU32::new(0));
-    let mut instances = Vec::new();
-    for i in 0..6 {
-        let node = on.node(&server);
-        let limiter = if i % 2 == 0 {
-            SharedConcurrencyLimiter::builder(&node, "calls", LIMIT)
-        } else {
-            SharedConcurrencyLimiter::builder(&FirstRelease(node), "calls", LIMIT)
-        };
-        let limiter = limiter.timeout(PATIENCE).build(&on.rt).expect("valid settings");
-        let callers = [(); 12].map(|()| {
-            let (rt, limiter, in_use) = (on.rt.clone(), limiter.clone(), Arc::clone(&in_use));
-            on.rt.spawn(async move {
-                let mut most = 0;
-                for _ in 0..10 {
-                    let _permit = limiter.acquire().await.expect("should be admitted");
-                    most = most.max(in_use.fetch_add(1, Ordering::Relaxed) + 1);
-                    rt.sleep(ms(20)).await;
-                    in_use.fetch_sub(1, Ordering::Relaxed);
-                }
-                most
-            })
-        });
-        instances.push(callers);
-    }
-    // Every caller is eventually served.
-    for caller in instances.into_iter().flatten() {
-        let most = caller.await.expect("the task should not panic");
-        assert!(most <= LIMIT, "{most}");
-    }
-
-    // Tokens taken by one client are unavailable to the other.
-    let per_hour = Rate::new(1, Duration::from_secs(3_600)).expect("valid rate");
-    let first = SharedRateLimiter::builder(&FirstRelease(on.node(&server)), "calls", per_hour, 5);
-    let new = SharedRateLimiter::builder(&on.node(&server), "calls", per_hour, 5);
-    let [first, new] = [first, new].map(|builder| {
-        builder.timeout(PATIENCE).build(&on.rt).expect("valid settings").without_waiting()
-    });
-    first.acquire_many(3).await.expect("should be admitted");
-    new.acquire_many(2).await.expect("should be admitted");
-    first.acquire().await.expect_err("the limit should be reached");
-    new.acquire().await.expect_err("the limit should be reached");
 }

@@ -156,7 +156,7 @@ fn it_reports_changes_like_a_real_server() {
                 steps.push((pick(2), command));
                 if pick(5) == 0 {
                     let mut change = words("EVAL script 1 a 1 SET 7");
-                    change[1] = include_str!("../../src/change_if.lua").to_owned();
+                    change[1] = include_str!("../../src/protocol/change_if.lua").to_owned();
                     steps.push((pick(2), change));
                 }
             }

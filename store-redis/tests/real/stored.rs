@@ -6,15 +6,17 @@ use std::time::{Duration, UNIX_EPOCH};
 use mtaio::Retryable;
 use mtaio::cache::CacheNode;
 use mtaio::lease::{Lease, Once};
-use mtaio::limit::Rate;
-use mtaio_redis::RedisNode;
-use mtaio_redis::limit::SharedRateLimiter;
+use mtaio::limit::{AcquireError, Rate};
+use mtaio_redis::limit::{SharedConcurrencyLimiter, SharedRateLimiter};
+use mtaio_redis::{RedisNode, Script, ScriptNode};
 use mtaio_runtime::Runtime;
 use mtaio_test::redis::Server;
 
+use crate::common::commands;
 use crate::common::hosts::{On, PATIENCE, on_tokio_and_smol};
 
 on_tokio_and_smol!(
+    stored_tokens_and_permits_count,
     stored_debts_pauses_and_suspensions_apply,
     stored_leases_and_claims_hold_until_they_end,
 );
@@ -27,6 +29,30 @@ fn since_1970(on: &On) -> Duration {
 
 async fn set(node: &RedisNode, key: &str, value: String) {
     node.insert(key.as_bytes(), value.as_bytes(), None).await.expect("`insert` should succeed");
+}
+
+async fn stored_tokens_and_permits_count(on: On) {
+    const RUN: Script = Script::new("redis.call(unpack(ARGV)) return {}", "");
+
+    let server = Server::start();
+    let node = on.node(&server);
+    for command in commands(include_str!("../data/limits.txt")) {
+        node.run_script(&RUN, command[1], &command).await.expect("the command should succeed");
+    }
+
+    let per_day = Rate::new(1, 24 * HOUR).expect("valid rate");
+    let builder = SharedRateLimiter::builder(&node, "calls", per_day, 10).timeout(PATIENCE);
+    let tokens = builder.build(&on.rt).expect("valid settings").without_waiting();
+    tokens.acquire_many(7).await.expect("should be admitted");
+    let error = tokens.acquire().await.expect_err("the limit should be reached");
+    assert!(matches!(error, AcquireError::Limited { .. }), "{error}");
+
+    let builder = SharedConcurrencyLimiter::builder(&node, "calls", 10).ttl(10 * PATIENCE);
+    let permits =
+        builder.timeout(PATIENCE).build(&on.rt).expect("valid settings").without_waiting();
+    let _held = permits.acquire_many(3).await.expect("should be admitted");
+    let error = permits.acquire().await.expect_err("the limit should be reached");
+    assert!(matches!(error, AcquireError::Limited { .. }), "{error}");
 }
 
 async fn stored_debts_pauses_and_suspensions_apply(on: On) {

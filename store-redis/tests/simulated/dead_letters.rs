@@ -8,8 +8,7 @@ use mtaio_sim::net::Net;
 use mtaio_sim::redis::Redis;
 
 #[test]
-#[expect(deprecated, reason = "`repeat` and `repeat_all` have to keep working")]
-fn stored_dead_letters_are_listed_and_retried_by_the_deprecated_names() {
+fn stored_dead_letters_are_listed_and_retried() {
     Sim::run(0, |rt| async move {
         let (net, redis) = (Net::new(&rt), Redis::new(&rt));
         redis.listen(&net.host("redis"), 6379).unwrap();
@@ -31,9 +30,9 @@ fn stored_dead_letters_are_listed_and_retried_by_the_deprecated_names() {
         assert_eq!((&*letter.id, letter.entry.id(), &*letter.error), ("7-0", "1-0", "busy"));
         assert_eq!((letter.entry.attempt(), letter.entry.text("customer").unwrap()), (3, "ada"));
 
-        assert!(orders.repeat("8-0").await.unwrap());
-        assert!(!orders.repeat("8-0").await.unwrap());
-        assert_eq!(orders.repeat_all().await.unwrap(), 1);
+        assert!(orders.retry("8-0").await.unwrap());
+        assert!(!orders.retry("8-0").await.unwrap());
+        assert_eq!(orders.retry_all().await.unwrap(), 1);
         for expected in [("1-0", "ada"), ("2-0", "bob")] {
             let (entry, _receipt) = orders.take().await.unwrap().unwrap();
             assert_eq!((entry.original_id(), entry.text("customer").unwrap()), expected);

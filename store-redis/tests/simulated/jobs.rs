@@ -1,13 +1,15 @@
 //! The job store on the simulated Redis, which runs the real script.
 
 mod control;
-mod first_release;
 mod formats;
+mod leftovers;
 mod marks;
+mod old_release;
 mod plain;
+mod process;
 mod promises;
-mod second_release;
-mod stored_marks;
+mod stored;
+mod substitute;
 mod wakeups;
 
 use std::sync::Arc;
@@ -185,7 +187,7 @@ fn many_leases_are_renewed_in_one_round_trip() {
 #[test]
 fn boxing_does_not_change_the_verdict() {
     use mtaio::Retryable;
-    use mtaio_redis::lease::LeaseError;
+    use mtaio::lease::LeaseError;
 
     let boxed: Box<dyn std::error::Error> = LeaseError::Lost.into();
     assert!(boxed.is_retryable());

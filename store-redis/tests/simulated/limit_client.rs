@@ -115,4 +115,13 @@ impl ScriptNode for Client {
             Ok(numbers.iter().map(number).collect())
         })
     }
+
+    fn run_text_script<'a>(
+        &'a self,
+        _: &'a Script,
+        _keys: &'a [&'a [u8]],
+        _arguments: &'a [&'a [u8]],
+    ) -> NodeFuture<'a, Vec<Vec<u8>>> {
+        unreachable!("limits and leases only run scripts that return numbers")
+    }
 }

@@ -98,6 +98,15 @@ impl ScriptNode for Connection {
             reply
         })
     }
+
+    fn run_text_script<'a>(
+        &'a self,
+        _: &'a Script,
+        _keys: &'a [&'a [u8]],
+        _arguments: &'a [&'a [u8]],
+    ) -> NodeFuture<'a, Vec<Vec<u8>>> {
+        unreachable!("limits only run scripts that return numbers")
+    }
 }
 
 /// Counts a runtime's tasks and timers, and can drop new tasks as if it had shut down.

@@ -40,7 +40,7 @@ local now = time[1] * 1000000 + time[2]
 --
 -- If more jobs are due than one call moves, those in DELAYED up to the time `backlog` count as waiting, and a new job with a
 -- key goes behind them, since one of them may have that key.
-local queue = {format = 1, last = 0, lease = 0, next = 0, backlog = 0, asleep = 0, sweep = 0, muted = nil, served2 = nil}
+local queue = {format = 1, last = 0, lease = 0, next = 0, backlog = 0, asleep = 0, muted = nil, served2 = nil}
 -- The functions of `groups.lua`. Only format 2 has them.
 local groups
 -- Whether this call has changed a job, a group or a pause.

@@ -1,6 +1,6 @@
 -- The commands of an operator. Each returns how many things it has changed.
 
--- Returns why a delayed job is delayed, unless an older script has delayed it.
+-- Returns why a delayed job is delayed, or nil if its marks don't say.
 local function delay_reason(job) return job.place == Place.SCHEDULED and 'scheduled' or job.marks.reason end
 
 -- Calls `change` with each job whose id is among the arguments, and that meets the `condition`, if there is one.

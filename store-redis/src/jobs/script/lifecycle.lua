@@ -212,8 +212,6 @@ end
 
 -- Moves the jobs whose time has come.
 local function advance()
-  sweep()
-  if queue.new_marks then sweep_marks() end
   -- The last number is greater than the time if the clock went back.
   if queue.backlog == 0 and now < queue.next and queue.last < now + MAX_AHEAD then return end
   -- Then the jobs of a dead worker must not wait until it has caught up.

@@ -18,7 +18,7 @@ local function announce(sleep, subscribes)
 end
 
 -- The fields of QUEUE before this call.
-local stored = {format = nil, last = nil, lease = 0, next = 0, backlog = 0, asleep = 0, sweep = 0, muted = nil, served2 = nil}
+local stored = {format = nil, last = nil, lease = 0, next = 0, backlog = 0, asleep = 0, muted = nil, served2 = nil}
 
 local function save_queue()
   local fields = {}

@@ -1,14 +1,11 @@
 -- Marks: what the row of a job has no room for, such as the reason for a delay. Only jobs that need marks have any.
 --
--- Older scripts don't know them, so a leading zero on a number says whether they still apply. Those scripts accept it, and
--- lose it exactly when it is no longer true:
+-- A leading zero on a number says whether they apply. Stored jobs may have stale marks without it, from scripts that knew none.
 --
---   on                     it says                         an older script drops it when it
---   `remember` of a job    the job has marks               puts another job under this id
---   `attempts` of a job    its CURRENT marks are valid     changes the job in any way
---   `due` of a successor   the `successor_` marks are its  stores another successor
---
--- They also end jobs without deleting their marks, which `sweep_marks` does later.
+--   on                     it says
+--   `remember` of a job    the job has marks
+--   `attempts` of a job    its CURRENT marks are valid
+--   `due` of a successor   the `successor_` marks are its
 local MARKED = '0'
 -- Shared by all jobs without marks, and never changed.
 local NO_MARKS = {}
@@ -44,10 +41,8 @@ local function save_marks(marked)
     local field, marks = Detail.MARKS .. job.id, job.place and next(job.marks) and encode_marks(job.marks) or nil
     if marks and marks ~= job.stored_marks then add(fields, field, marks) end
     if marks and job.history then add(fields, Detail.HISTORY .. job.id, job.history) end
-    if marks and not job.stored_marks then
-      enter(INDEX, '0', field)
-      queue.new_marks = (queue.new_marks or 0) + 1
-    elseif job.stored_marks and not marks then
+    if job.stored_marks and not marks then
+      -- Stored marks may be listed in INDEX, which nothing reads.
       leave(INDEX, field)
       add(gone, field, Detail.HISTORY .. job.id)
     end
@@ -55,34 +50,5 @@ local function save_marks(marked)
   end
   for_all('HSET', DETAILS, fields)
   for_all('HDEL', DETAILS, gone)
-end
-
--- Looks at the next few marks, and deletes those without a job. It runs once a minute, again while it finds many, and often
--- enough to look at marks four times as fast as jobs get them.
-local function sweep_marks()
-  local BATCH = 4 * MAX_MOVED
-  local due = queue.marks_sweep or 0
-  if queue.new_marks < MAX_MOVED and now < due and due <= now + MAX_REST then return end
-  local after = call('HGET', DETAILS, Detail.SWEEP_CURSOR)
-  local min = after and '(' .. after or '[' .. Detail.MARKS
-  local members = call('ZRANGEBYLEX', INDEX, min, '(' .. Detail.MARKS .. LAST_BYTE, 'LIMIT', 0, BATCH)
-  local ids, orphans, histories = {}, {}, {}
-  for i, member in ipairs(members) do ids[i] = string.sub(member, #Detail.MARKS + 1) end
-  for i, row in ipairs(#ids > 0 and call('HMGET', JOBS, unpack(ids)) or {}) do
-    if not row then
-      add(orphans, members[i])
-      add(histories, Detail.HISTORY .. ids[i])
-    end
-  end
-  for_all('HDEL', DETAILS, orphans)
-  for_all('HDEL', DETAILS, histories)
-  for_all('ZREM', INDEX, orphans)
-  if #members == BATCH then
-    call('HSET', DETAILS, Detail.SWEEP_CURSOR, members[BATCH])
-  elseif after then
-    call('HDEL', DETAILS, Detail.SWEEP_CURSOR)
-  end
-  queue.new_marks = math.max(queue.new_marks - MAX_MOVED, 0)
-  queue.marks_sweep = #orphans >= MAX_MOVED and now or now + MAX_REST
 end
 

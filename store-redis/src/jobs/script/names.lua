@@ -1,4 +1,4 @@
--- The names of stored values. `docs/internals/formats.md` describes them, and older scripts read them too.
+-- The names of stored values. `docs/internals/formats.md` describes them.
 
 -- Where a job is. A job that has ended has no place.
 local Place = {
@@ -13,13 +13,13 @@ local Place = {
   DEAD = 'd',
 }
 
--- The first letter of a member of INDEX. Marks and steps have the same name there as in DETAILS.
+-- The first letter of a member of INDEX. Steps have the same name there as in DETAILS.
 local Index = {READY = 'r', ELIGIBLE = 'e', LISTED = 'g', IDLE = 'x'}
 
 -- The first letter of a field of DETAILS.
 local Detail = {
   ATTRIBUTES = 'a', STEP = 's', MARKS = 'm', HISTORY = 'h', RESULT = 'r', RESULT_INFO = 'o',
-  SUCCESSOR = 'n', SUCCESSOR_PAYLOAD = 'p', SUCCESSOR_ATTRIBUTES = 'b', SWEEP_CURSOR = 'w',
+  SUCCESSOR = 'n', SUCCESSOR_PAYLOAD = 'p', SUCCESSOR_ATTRIBUTES = 'b',
 }
 
 -- The flags in the row of a job.

@@ -1,7 +1,7 @@
 -- Jobs that have ended: their ids, outcomes and results.
 --
--- Instances that only know format 1 change ENDED alone. So an outcome or a result only counts if it has the same expiry as its
--- id, and `sweep` deletes those that such instances leave behind.
+-- An outcome or a result only counts if it has the same expiry as its id: a stored queue may have those of an earlier job with
+-- that id.
 
 -- Deletes the results of these jobs. With `is_evicted`, it stays known that they had one.
 local function drop_results(ids, is_evicted)
@@ -65,19 +65,5 @@ local function outcome(id)
   if not expiry or tonumber(expiry) <= now then return nil, expiry end
   if call('ZSCORE', SUCCEEDED, id) == expiry then return 'succeeded', tonumber(expiry) end
   return call('ZSCORE', CANCELLED, id) == expiry and 'cancelled' or 'ended', tonumber(expiry)
-end
-
--- Deletes outcomes that expire before every remembered id. It runs once a minute, and again while there are more.
-local function sweep()
-  local BATCH = 4 * MAX_MOVED
-  if now < queue.sweep and queue.sweep <= now + MAX_REST then return end
-  queue.sweep = now + MAX_REST
-  local first = first_score(ENDED)
-  for _, key in ipairs({SUCCEEDED, CANCELLED}) do
-    local ids = call('ZRANGEBYSCORE', key, '-inf', first and '(' .. text(first) or '+inf', 'LIMIT', 0, BATCH)
-    for_all('ZREM', key, ids)
-    if key == SUCCEEDED then drop_results(ids) end
-    if #ids == BATCH then queue.sweep = now end
-  end
 end
 

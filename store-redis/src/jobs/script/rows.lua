@@ -80,11 +80,9 @@ end
 
 -- A job that uses nothing of format 2 has a row of format 1.
 local function row(job)
-  local marked, removed_fence = job.stored_marks and MARKED or '', job.marks.removed_fence
-  -- An older worker only frees the key of a removed job if it finds its fencing token in place of the error.
+  local marked = job.stored_marks and MARKED or ''
   local plain = job.place .. ' ' .. job.order .. ' ' .. marked .. text(job.attempts) .. ' ' .. text(job.fence) .. ' '
-    .. job.pushed .. ' ' .. marked .. job.remember .. ' ' .. text(#job.key) .. ' ' .. job.key
-    .. (removed_fence and HAS_ERROR .. text(removed_fence) or job.error)
+    .. job.pushed .. ' ' .. marked .. job.remember .. ' ' .. text(#job.key) .. ' ' .. job.key .. job.error
   if not groups then return plain end
   local flags = (job.has_attributes and Flag.ATTRIBUTES or '') .. (job.has_steps and Flag.STEPS or '')
     .. (job.has_successor and Flag.SUCCESSOR or '') .. (job.is_cancelled and Flag.CANCELLED or '')
@@ -114,7 +112,7 @@ local function prepare(ids, shortcut)
   end
   if marked then read_marks(marked) end
   for i = 1, removed and #removed or 0 do
-    -- An older script that removes a running job stores the fencing token as its error, or not at all.
+    -- Without marks, a removed job has the fencing token as its error, or not at all.
     local job = removed[i]
     if job.marks == NO_MARKS then job.marks = {} end
     job.marks.removed_fence = job.marks.removed_fence or tonumber(string.match(job.error, '^' .. HAS_ERROR .. '(%d+)$') or 0)

@@ -128,7 +128,7 @@ macro_rules! with_scenarios {
             limits::limits_are_enforced_on_a_full_server,
             limits::subkeys_do_not_grow_a_full_server,
             runbook::jobs_that_need_room_finish_after_the_steps,
-            runbook::the_command_for_a_rollback_deletes_only_its_queue,
+            runbook::the_command_deletes_only_its_queue,
             runbook::the_steps_save_the_jobs_of_a_damaged_queue,
             streams::a_new_group_consumes_a_stream_that_fills_the_server,
             streams::a_lower_max_len_makes_room,

@@ -1,5 +1,4 @@
-//! The steps of "Job operations: Redis is full" and "A Redis queue is damaged", and the command in
-//! "Upgrading" that deletes a queue.
+//! The steps of "Job operations": "Redis is full", "A Redis queue is damaged" and "Deleting a queue".
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -13,7 +12,8 @@ use super::{Deployment, HOUR, Node, push_backlog};
 use crate::common::hosts::PATIENCE;
 
 const PAGE: &str = include_str!("../../../../docs/jobs/jobs_operations.md");
-const UPGRADING: &str = include_str!("../../../../docs/reference/upgrading.md");
+const DAMAGED: &str = "A Redis queue is damaged";
+const DELETING: &str = "Deleting a queue";
 const PAYLOAD: &str = "ada@example.com";
 
 pub(crate) async fn jobs_that_need_room_finish_after_the_steps(it: Deployment<'_, impl Node>) {
@@ -66,11 +66,11 @@ pub(crate) async fn the_steps_save_the_jobs_of_a_damaged_queue(it: Deployment<'_
 
         // If an earlier recovery has left its jobs there, the steps keep both sets.
         it.shell("redis-cli -c hset 'saved:{mails}' earlier job");
-        it.shell(shell_block(PAGE));
+        it.shell(shell_block(DAMAGED));
         assert_eq!(it.shell("redis-cli -c hgetall 'saved:{mails}'"), ["earlier", "job"]);
         it.shell("redis-cli -c del 'saved:{mails}'");
 
-        it.shell(shell_block(PAGE));
+        it.shell(shell_block(DAMAGED));
         let queue = it.queue("mails");
         for pair in it.shell("redis-cli -c hgetall 'saved:{mails}'").chunks_exact(2) {
             assert_eq!(pair[1], format!("{PAYLOAD:?}"), "expected the payload as JSON");
@@ -93,26 +93,27 @@ pub(crate) async fn the_steps_save_the_jobs_of_a_damaged_queue(it: Deployment<'_
     }
 }
 
-pub(crate) async fn the_command_for_a_rollback_deletes_only_its_queue(
-    it: Deployment<'_, impl Node>,
-) {
+pub(crate) async fn the_command_deletes_only_its_queue(it: Deployment<'_, impl Node>) {
     push_one_of_each(&it.queue("mails")).await;
     let neighbor = it.queue("mails-2");
     neighbor.push(&PAYLOAD.to_owned()).id("kept").await.expect("`push` should succeed");
 
     for server in 0..it.servers.len() {
-        it.shell_on(server, shell_block(UPGRADING));
+        it.shell_on(server, shell_block(DELETING));
         let keys = it.shell_on(server, "redis-cli --scan");
         assert!(!keys.iter().any(|key| key.contains("{mails}")), "these keys are left: {keys:?}");
     }
     assert_eq!(run_all(&neighbor).await, BTreeSet::from(["kept".to_owned()]));
 }
 
-/// Returns the page's only shell block, so that a new one can't go untested.
-fn shell_block(page: &str) -> &str {
-    let blocks = Vec::from_iter(page.split("```sh\n").skip(1));
-    assert_eq!(blocks.len(), 1, "each shell block of a runbook should have a test");
-    blocks[0].split_once("```").expect("the block should end").0
+/// Returns the first shell block after a heading.
+fn shell_block(heading: &str) -> &'static str {
+    let blocks = PAGE.matches("```sh\n").count();
+    assert_eq!(blocks, 2, "each shell block of a runbook should have a test");
+
+    let (_, section) = PAGE.split_once(&format!("### {heading}\n")).expect("expected the heading");
+    let (_, block) = section.split_once("```sh\n").expect("expected a shell block");
+    block.split_once("```").expect("the block should end").0
 }
 
 /// Leaves jobs of many sorts, which are named after their sort.

@@ -15,7 +15,7 @@ use mtaio_sim::redis::Reply;
 
 use super::World;
 use super::formats::{self, keys};
-use super::second_release::SecondRelease;
+use super::substitute::Substitute;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -40,7 +40,7 @@ fn finished(job: &Started) -> Ended {
 }
 
 /// Returns the value or score of everything on the server, by key and field.
-fn stored(world: &World) -> BTreeMap<(String, String), String> {
+pub(super) fn stored(world: &World) -> BTreeMap<(String, String), String> {
     let text = |reply: &Reply| match reply {
         Reply::Bulk(text) => String::from_utf8(text.clone()).unwrap(),
         Reply::Double(text) => text.clone(),
@@ -57,8 +57,8 @@ fn stored(world: &World) -> BTreeMap<(String, String), String> {
         let (Reply::Array(items) | Reply::Map(items)) = reply else { panic!("{reply:?}") };
         stored.extend(items.chunks(2).map(|pair| ((key.clone(), text(&pair[0])), text(&pair[1]))));
     }
-    // The second release has no `pushed`, and only the new client subscribes.
-    stored.retain(|(_, field), _| !["pushed", "asleep", "muted"].contains(&&**field));
+    // A `Substitute` doesn't subscribe.
+    stored.retain(|(_, field), _| !["asleep", "muted"].contains(&&**field));
     stored
 }
 
@@ -112,18 +112,23 @@ fn a_plain_push_to_a_queue_with_a_cap_raises_the_format() {
 }
 
 #[test]
-fn plain_jobs_start_and_finish_as_in_the_second_release() {
+fn plain_jobs_start_and_finish_as_they_do_without_shortcuts() {
+    const NO_SHORTCUTS: &[(&str, &str)] = &[
+        ("local PLAIN_READY = '^'", "local PLAIN_READY = '^never'"),
+        ("local PLAIN_RUNNING = '^'", "local PLAIN_RUNNING = '^never'"),
+    ];
+
     Sim::run(0, |sim| async move {
-        let ((world, new, info), (old_world, pusher, _)) = (open(&sim), open(&sim));
-        let old = SecondRelease(old_world.client());
-        for store in [&new, &pusher] {
+        let ((world, plain, info), (general_world, ..)) = (open(&sim), open(&sim));
+        let general = RedisJobs::new(&Substitute::editing(general_world.client(), NO_SHORTCUTS));
+        for store in [&plain, &general] {
             store.push_all(&info, ["a", "b", "c"].map(job).into()).await.unwrap();
         }
         let take = async |ended: Vec<Ended>, limit| {
             sim.sleep(SECOND).await;
-            let taken = new.take(&info, ended.clone(), limit).await.unwrap();
-            old.take(&info, ended, limit).await.unwrap();
-            assert_eq!(stored(&world), stored(&old_world));
+            let taken = plain.take(&info, ended.clone(), limit).await.unwrap();
+            general.take(&info, ended, limit).await.unwrap();
+            assert_eq!(stored(&world), stored(&general_world));
             taken
         };
         let jobs = take(Vec::new(), 2).await.jobs;
