@@ -1,7 +1,8 @@
-//! An application on an earlier release, which keeps running while a test migrates its database. `.ci/upgrade` builds it
+//! An application on the last release, which keeps running while a test migrates its database. `.ci/upgrade` builds it
 //! against that release, and `store-postgres/tests/postgres/old_release.rs` is the test.
 //!
-//! Arguments: the database's URL, and the first job id to use. It exits at the end of its input.
+//! Arguments: the database's URL, the first job id to use, and `migrate` or `keep` for the schema. It exits at the end of its
+//! input.
 //!
 //! | input | effect |
 //! | --- | --- |
@@ -10,7 +11,7 @@
 //!
 //! | output | meaning |
 //! | --- | --- |
-//! | `ready` | it has migrated, holds the lease `leader`, and has opened those transactions |
+//! | `ready` | it holds the lease `leader`, and has opened those transactions |
 //! | `pushed ID` | a push or its commit was confirmed |
 //! | `ran ID` | a handler has committed |
 //! | `took MICROS` | how long a transaction took |
@@ -60,8 +61,8 @@ struct App {
 
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<()> {
-    let [_, url, first_id] =
-        env::args().collect::<Vec<_>>().try_into().ok().context("2 arguments")?;
+    let [_, url, first_id, schema] =
+        env::args().collect::<Vec<_>>().try_into().ok().context("3 arguments")?;
     let (commit, stop) = (CancellationToken::new(), CancellationToken::new());
     thread::spawn({
         let tokens = [commit.clone(), stop.clone()];
@@ -73,8 +74,10 @@ async fn main() -> Result<()> {
     let store = PostgresJobs::builder(pool(&url, 2)?).listen_with(listener);
     let store = store.timeout(PATIENCE).build(&rt)?;
     let node = PostgresNode::builder(pool(&url, 2)?).timeout(PATIENCE).build(&rt)?;
-    store.migrate().await?;
-    node.migrate().await?;
+    if schema == "migrate" {
+        store.migrate().await?;
+        node.migrate().await?;
+    }
     let queue = JobQueue::builder("jobs").lease(PATIENCE).build(&rt, store.clone())?;
     let lease = |name| Lease::builder(&node, name).ttl(LEASE_TTL).timeout(PATIENCE).build(&rt);
     let (leader, lock) = (lease("leader")?.acquire().await?, lease("lock")?);

@@ -1,4 +1,5 @@
-//! A rolling deploy: a process built from an earlier release keeps working while today's code migrates its database.
+//! A rolling deploy: a process built from the last release keeps working while today's code migrates its database, and
+//! then shares the queue with it.
 //!
 //! `.ci/upgrade` builds that process from `.ci/old_release.rs`, which describes its input and output, and runs this test.
 
@@ -20,6 +21,7 @@ use mtaio_tokio::Tokio;
 use crate::leftovers::Leftovers;
 use crate::process::Process;
 use crate::server::{Server, deadpool, listener};
+use crate::versions::version_sql;
 
 /// A time that even an overloaded machine does not need.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -27,9 +29,12 @@ const PATIENCE: Duration = Duration::from_secs(120);
 /// How many jobs show that a process is working.
 const JOBS: usize = 50;
 
+/// The schema before the deploy: the newest one that the last release runs on, and today's code doesn't.
+const OLD_SCHEMA: u32 = 8;
+
 /// The first job id of each process.
 const FIRST_OLD_ID: u32 = 0;
-const FIRST_UNMIGRATED_ID: u32 = 500_000;
+const FIRST_EARLY_ID: u32 = 500_000;
 const FIRST_NEW_ID: u32 = 1_000_000;
 const FIRST_RESTARTED_ID: u32 = 2_000_000;
 
@@ -41,28 +46,33 @@ const ROUTINES: &str = "
 const LEASE_END: &str = "select max(ends_at) from mtaio.lease where position('leader' in key) > 0";
 
 #[tokio::test]
-#[ignore = "needs PostgreSQL and a build of an earlier release: run `.ci/upgrade`"]
+#[ignore = "needs PostgreSQL and a build of the last release: run `.ci/upgrade`"]
 async fn it_keeps_working_through_the_migration_and_restarts_after_it() -> Result<()> {
     let (rt, server) = (Tokio::current()?, Server::start());
     server.sql("create table orders (id bigint); create table effects (id bigint)");
-    let mut old = Old::start(&rt, &server, FIRST_OLD_ID).await?;
+    server.restore(&version_sql::<OLD_SCHEMA>(&Schema::default()));
+    let mut old = Old::start(&rt, &server, FIRST_OLD_ID, "keep").await?;
     old.makes_progress().await;
     let (new, old_routines) = (New::connect(&rt, &server)?, server.sql(ROUTINES));
 
-    // Both releases share the old schema, and keep running while it is migrated.
-    let early_ids = FIRST_UNMIGRATED_ID..FIRST_UNMIGRATED_ID + JOBS as u32;
+    // Today's workers start too early. They have to wait for the migration, and then share the queue.
+    let early_ids = FIRST_EARLY_ID..FIRST_EARLY_ID + JOBS as u32;
     let stop = CancellationToken::new();
     let upgrade = async {
+        let refused = new.push(FIRST_EARLY_ID).await.expect_err("the schema should be too old");
+        assert!(format!("{refused:#}").contains("call `migrate`"), "{refused:#}");
+        old.makes_progress().await;
+        assert_eq!((new.ran(), &server.sql(ROUTINES)), (0, &old_routines));
+
+        let leftovers = Leftovers::create(&server, Schema::default());
+        migrate(&new, &mut old).await?;
+        leftovers.assert_whole();
+
         for id in early_ids.clone() {
             new.push(id).await?;
         }
         new.works_beside(&mut old).await;
         assert!(new.leader.try_acquire().await?.is_none(), "the old process lost its lease");
-        assert_eq!(server.sql(ROUTINES), old_routines);
-        let leftovers = Leftovers::create(&server, Schema::default());
-        migrate(&new, &mut old).await?;
-        leftovers.assert_whole();
-        new.works_beside(&mut old).await;
         anyhow::Ok(())
     };
     let (upgraded, worked) = join(upgrade.inspect(|_| stop.cancel()), new.work(&stop)).await;
@@ -90,7 +100,7 @@ async fn it_keeps_working_through_the_migration_and_restarts_after_it() -> Resul
         let mut pushed = old.stop().await;
         new.leader.try_acquire().await?.context("the lease wasn't released")?.release().await;
 
-        let mut restarted = Old::start(&rt, &server, FIRST_RESTARTED_ID).await?;
+        let mut restarted = Old::start(&rt, &server, FIRST_RESTARTED_ID, "migrate").await?;
         assert_eq!(server.sql(ROUTINES), routines, "the old `migrate` changed routines");
         restarted.commit_long_transactions();
         new.works_beside(&mut restarted).await;
@@ -137,7 +147,7 @@ fn assert_each_took_effect_once(server: &Server, pushed: &[u32]) {
     assert!(surplus.is_empty(), "jobs with too many or too few effects: {surplus:?}");
 }
 
-/// The process of the earlier release.
+/// The process of the last release.
 struct Old {
     rt: Tokio,
     process: Process,
@@ -146,11 +156,12 @@ struct Old {
 }
 
 impl Old {
-    async fn start(rt: &Tokio, server: &Server, first_id: u32) -> Result<Self> {
+    /// `schema` is `migrate` or `keep`.
+    async fn start(rt: &Tokio, server: &Server, first_id: u32, schema: &str) -> Result<Self> {
         let program = std::env::var_os("MTAIO_OLD_RELEASE");
         let program = program.context("MTAIO_OLD_RELEASE is not set: run `.ci/upgrade`")?;
-        let process =
-            Process::spawn(Command::new(program).args([server.url(), first_id.to_string()]));
+        let arguments = [server.url(), first_id.to_string(), schema.to_owned()];
+        let process = Process::spawn(Command::new(program).args(arguments));
         let mut old = Self { rt: rt.clone(), process, measured: 0 };
         old.until("it is ready", |old| old.count("ready") > 0).await;
         Ok(old)
