@@ -33,7 +33,7 @@ fn with_server(
 }
 
 fn rate_check(host: &TokioHost, server: &Arc<RedisServer>) -> Outcome<Benchmark> {
-    let node = RedisRsNode::new(connect(host, server)?);
+    let node = connect_node(host, server)?;
     let builder = SharedRateLimiter::builder(&node, "ours", Rate::per_second(MANY)?, MANY);
     let (limiter, running) = (builder.build(&host.adapter)?, Arc::clone(server));
     let ours = host.side(move |count| {
@@ -67,7 +67,7 @@ fn rate_check(host: &TokioHost, server: &Arc<RedisServer>) -> Outcome<Benchmark>
 }
 
 fn cache_call(host: &TokioHost, server: &Arc<RedisServer>) -> Outcome<Benchmark> {
-    let (node, running) = (RedisRsNode::new(connect(host, server)?), Arc::clone(server));
+    let (node, running) = (connect_node(host, server)?, Arc::clone(server));
     host.runtime.block_on(node.insert(b"key", &[b'x'; 100], None))?;
     let ours = host.side(move |count| {
         let (node, running) = (node.clone(), Arc::clone(&running));
@@ -93,6 +93,15 @@ fn cache_call(host: &TokioHost, server: &Arc<RedisServer>) -> Outcome<Benchmark>
     });
     let benchmark = Benchmark::new(ours);
     Ok(benchmark.peer("`GET` with `redis`", Some(Target::Wall(1.15)), theirs))
+}
+
+fn connect_node(
+    host: &TokioHost,
+    server: &RedisServer,
+) -> Outcome<RedisRsNode<MultiplexedConnection>> {
+    let client = redis::Client::open(server.url())?;
+    let connect = async move || client.get_multiplexed_async_connection().await;
+    Ok(host.runtime.block_on(RedisRsNode::connect(&host.adapter, connect))?)
 }
 
 fn connect(host: &TokioHost, server: &RedisServer) -> Outcome<MultiplexedConnection> {

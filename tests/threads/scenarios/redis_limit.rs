@@ -30,6 +30,15 @@ impl ScriptNode for Server {
         };
         Box::pin(async { reply })
     }
+
+    fn run_text_script<'a>(
+        &'a self,
+        _: &'a Script,
+        _keys: &'a [&'a [u8]],
+        _arguments: &'a [&'a [u8]],
+    ) -> NodeFuture<'a, Vec<Vec<u8>>> {
+        unreachable!("limits only run scripts that return numbers")
+    }
 }
 
 fn limiter(rt: &Rt, limit: u32) -> Result<SharedConcurrencyLimiter> {
