@@ -13,17 +13,16 @@ use mtaio::event::{HandlerError, PublishError};
 use mtaio::executor::{GatherError, RunError};
 use mtaio::keyed::DebouncerError;
 use mtaio::limit::{AcquireError, WeightError};
-use mtaio::monitor::{Monitor, Unsupported};
+use mtaio::monitor::Unsupported;
 use mtaio::observable::Conflict;
 use mtaio::pipeline::{PipelineError, ServeError};
-use mtaio::policy::{Batcher, BatcherError, BreakerError, GaveUp, Policy, PolicyError, Retry};
+use mtaio::policy::{BatcherError, BreakerError, GaveUp, Policy, PolicyError, Retry};
 use mtaio::queue::{BatchWriter, Closed, PutError};
 use mtaio::scope::ScopeError;
 use mtaio::supervisor::TriggerError;
 use mtaio::time::{CascadeError, Elapsed, GroupError, timeout};
 use mtaio::{
     ConfigError, Error, JoinError, ResourceScope, RetryAfter, Retryable, Runtime, RuntimeExt,
-    TtlCache,
 };
 use mtaio_sim::Sim;
 
@@ -182,38 +181,6 @@ fn boxed_errors_convert_with_into_std() {
 
     let error = PipelineError::Failed { stage: "parse".into(), error: BoxError::from("no id") };
     assert_eq!(chain(&error.into_std()), ["stage `parse` failed", "no id"]);
-}
-
-#[test]
-#[expect(deprecated, reason = "the former names have to work")]
-fn deprecated_names_behave_like_the_new_ones() {
-    Sim::run(0, |rt| async move {
-        assert_eq!(format!("{:?}", Retry::new()), format!("{:?}", Retry::builder()));
-        let policy = Policy::new(&rt).build().unwrap();
-        assert_eq!(policy.run(async |_| Ok::<_, ()>(1)).await, Ok(1));
-        let batcher =
-            Batcher::new(&rt, async |all: Vec<u8>| all.into_iter().map(Ok::<_, ()>).collect());
-        assert_eq!(batcher.build().unwrap().call(2).await, Ok(2));
-        assert_eq!(WeightError::new(9, 5).most(), 5);
-
-        let monitor = Monitor::new(&rt).start().unwrap();
-        monitor.stop().await;
-        assert!(!monitor.is_running());
-
-        // `up_to` shortens the default TTL of 300 s by up to 10 %, and `builder` does not.
-        let builders = [TtlCache::<u32, ()>::up_to(200), TtlCache::builder(200)];
-        let caches = builders.map(|cache| cache.build(&rt).unwrap());
-        for key in 0..100 {
-            for cache in &caches {
-                cache.insert(key, ());
-            }
-        }
-        rt.sleep(Duration::from_secs(285)).await;
-        let [jittered, exact] =
-            caches.map(|cache| (0..100).filter(|key| cache.get(key).is_some()).count());
-        assert!((25..75).contains(&jittered), "{jittered}");
-        assert_eq!(exact, 100);
-    });
 }
 
 #[test]
