@@ -45,7 +45,7 @@ async fn run(rt: DynRuntime) -> Result<()> {
         .named("split")
         .batch_each(Batch::size(25).concurrency(4), async move |chunks| api.embed(chunks).await)
         .named("embed")
-        .retry(&rt, Retry::builder().max_attempts(10).build()?)
+        .retry(&rt, Retry::builder().max_attempts(10).unless_permanent().build()?)
         .batch(Batch::size(100).concurrency(2), async move |rows| writer.upsert(rows).await)
         .named("insert")
         .build()?;

@@ -51,6 +51,13 @@ impl Retryable for LeaseError {
         }
     }
 
+    fn is_outage(&self) -> bool {
+        match self {
+            Self::Lost => true,
+            Self::Server(error) => error.is_outage(),
+        }
+    }
+
     fn retry_after(&self) -> Option<Duration> {
         match self {
             Self::Lost => None,

@@ -39,7 +39,9 @@ use crate::sync::lock;
 ///
 /// impl Shop {
 ///     fn new(rt: &impl Runtime) -> Result<Self, ConfigError> {
-///         let policy = Policy::builder(rt).retry(Retry::builder().build()?).timeout(Duration::from_secs(1)).build()?;
+///         let is_missing = |error: &std::io::Error| error.kind() == std::io::ErrorKind::NotFound;
+///         let retry = Retry::builder().give_up_if(is_missing).build()?;
+///         let policy = Policy::builder(rt).retry(retry).timeout(Duration::from_secs(1)).build()?;
 ///         Ok(Self { policy: policy.boxed() })
 ///     }
 ///

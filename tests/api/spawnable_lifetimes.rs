@@ -48,7 +48,8 @@ macro_rules! spawn_each {
 #[test]
 fn policies() {
     Sim::run(0, |rt| async move {
-        let (retry, hedge) = (Retry::builder().build().unwrap(), Hedge::after(LONG).unwrap());
+        let (retry, hedge) =
+            (Retry::builder().any_error().build().unwrap(), Hedge::after(LONG).unwrap());
         let policy = Policy::builder(&rt).retry(retry.clone()).hedge(hedge.clone());
         let policy = policy.timeout(LONG * 2).build().unwrap();
         let boxed = policy.clone().boxed::<Word, BoxError>();

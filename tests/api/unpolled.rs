@@ -117,7 +117,7 @@ async fn policies(rt: DynRuntime) {
     let rt = &rt;
     let policy = async || {
         Policy::builder(rt)
-            .retry(Retry::constant(ms(1)).build().unwrap())
+            .retry(Retry::constant(ms(1)).any_error().build().unwrap())
             .breaker(&CircuitBreaker::builder(rt).build().unwrap())
             .concurrency_limit(&permits(rt))
             .rate_limit(&tokens(rt))

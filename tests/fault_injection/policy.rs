@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use mtaio::policy::{
-    Attempt, BreakerConfig, BreakerError, BreakerState, CircuitBreaker, GaveUp, PolicyEvent, Retry,
-    RetryBudget,
+    Attempt, BreakerBuilder, BreakerError, BreakerState, CircuitBreaker, GaveUp, PolicyEvent,
+    Retry, RetryBudget,
 };
 use mtaio::time::timeout;
 use mtaio::{Runtime, RuntimeExt};
@@ -14,14 +14,14 @@ use mtaio_test::{Census, WORKER, done_or_dropped, ms, survives};
 
 const PROBES: u32 = 2;
 
-fn config() -> BreakerConfig {
-    BreakerConfig::new().window(4).min_calls(2).open_for(ms(1_000)).probes(PROBES)
+fn builder(rt: &impl Runtime) -> BreakerBuilder {
+    CircuitBreaker::builder(rt).window(4).min_calls(2).open_for(ms(1_000)).probes(PROBES)
 }
 
 #[test]
 fn probes_are_bounded_and_never_lost() {
     survives(|rt| async move {
-        let breaker = CircuitBreaker::with_runtime(&rt, config()).unwrap();
+        let breaker = builder(&rt).build().unwrap();
         for _ in 0..2 {
             breaker.try_begin().unwrap().failure();
         }
@@ -87,12 +87,12 @@ fn a_breaker_closes_when_the_service_recovers() {
     survives(|rt| async move {
         let heard = Arc::new(Heard::default());
         let listener = Arc::clone(&heard);
-        let config = config().open_for(ms(20)).listener(move |event: &PolicyEvent| {
+        let builder = builder(&rt).open_for(ms(20)).listener(move |event: &PolicyEvent| {
             if !matches!(event, PolicyEvent::Limited) {
                 listener.0.lock().unwrap_or_else(PoisonError::into_inner).push(*event);
             }
         });
-        let breaker = CircuitBreaker::with_runtime(&rt, config).unwrap();
+        let breaker = builder.build().unwrap();
         let is_up = Arc::new(AtomicBool::new(false));
         let budget = RetryBudget::builder(2.0).build().unwrap();
         let workers: Vec<_> = (0..4_u64)
@@ -100,7 +100,7 @@ fn a_breaker_closes_when_the_service_recovers() {
                 let (inner, breaker, is_up) = (rt.clone(), breaker.clone(), Arc::clone(&is_up));
                 let budget = budget.clone();
                 rt.spawn_named(WORKER, async move {
-                    let retry = Retry::constant(ms(7)).max_attempts(4).budget(&budget);
+                    let retry = Retry::constant(ms(7)).max_attempts(4).any_error().budget(&budget);
                     let retry = retry.build().unwrap();
                     let begun = inner.now();
                     let answer = retry.run(&inner, async |_: Attempt| {

@@ -6,9 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use mtaio::keyed::PerKey;
 use mtaio::limit::ConcurrencyLimiter;
 use mtaio::monitor::{Page, PolicyCounts, Registry};
-use mtaio::policy::{
-    Always, Attempt, BoxPolicy, BreakerConfig, CircuitBreaker, Policy, PolicySettings,
-};
+use mtaio::policy::{Always, Attempt, BoxPolicy, CircuitBreaker, Policy, PolicySettings};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::{eventually, in_virtual_time, ms};
@@ -95,9 +93,8 @@ fn a_key_whose_breaker_opens_is_shown_though_there_is_no_room_for_all() {
     Sim::run(0, async |rt| {
         let registry = Registry::new();
         let breakers = PerKey::<u32, _>::builder(&rt).max_keys(100_000);
-        let breakers = breakers.build(|rt, _| {
-            CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(rt), BreakerConfig::new())
-        });
+        let breakers =
+            breakers.build(|rt, _| CircuitBreaker::builder(rt).open_for(ms(30_000)).build());
         let breakers = breakers.unwrap();
         registry.watch_per_key("customers", &breakers, CircuitBreaker::stats).unwrap();
         (0..50_000).for_each(|key| drop(breakers.get(&key)));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::poll;
 use mtaio::cache::{DistributedCache, FaultNode, Link, MemoryNode, NodeFaults};
 use mtaio::monitor::{Collection, Monitor, Page, Problem, Registry, Severity};
-use mtaio::policy::{BreakerConfig, BreakerState, CircuitBreaker};
+use mtaio::policy::{BreakerState, CircuitBreaker};
 use mtaio::supervisor::{Restart, Supervisor};
 use mtaio::time::{Backoff, Deadline};
 use mtaio::{CancellationToken, Runtime, RuntimeExt};
@@ -188,8 +188,7 @@ fn an_open_breaker_is_listed_while_it_rejects_calls() {
     Sim::run(0, async |rt| {
         let registry = Registry::new();
         let page = Page::new(&rt, "shop", &registry);
-        let config = BreakerConfig::new().open_for(MINUTE).probes(1);
-        let breaker = CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), config).unwrap();
+        let breaker = CircuitBreaker::builder(&rt).open_for(MINUTE).probes(1).build().unwrap();
         let watched = breaker.clone();
         registry.watch("payments", move || watched.stats()).unwrap();
         for _ in 0..100 {

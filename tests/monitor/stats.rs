@@ -14,8 +14,7 @@ use mtaio::monitor::{PolicyCounts, Registry, RunTotals, Stats};
 use mtaio::observable::Observable;
 use mtaio::pipeline::{RunEnd, pipeline};
 use mtaio::policy::{
-    Attempt, Batcher, BreakerConfig, CircuitBreaker, GaveUp, Listener, PolicyEvent, Retry,
-    RetryBudget,
+    Attempt, Batcher, CircuitBreaker, GaveUp, Listener, PolicyEvent, Retry, RetryBudget,
 };
 use mtaio::queue::{LifoQueue, PriorityQueue, Queue};
 use mtaio::stream::{BroadcastStats, MapStats};
@@ -175,7 +174,8 @@ fn policy_metrics() {
     Sim::run(0, |rt| async move {
         let counts = PolicyCounts::new();
         let budget = RetryBudget::builder(0.5).build().unwrap();
-        let retry = Retry::constant(ms(1)).max_attempts(2).listener(counts.clone()).build();
+        let retry =
+            Retry::constant(ms(1)).max_attempts(2).listener(counts.clone()).any_error().build();
         let retry = retry.unwrap();
         let second =
             async |attempt: Attempt| if attempt.number() == 1 { Err("busy") } else { Ok(()) };
@@ -184,10 +184,7 @@ fn policy_metrics() {
         for event in [PolicyEvent::Limited, PolicyEvent::TimedOut { limit: ms(1) }] {
             counts.hear(&event);
         }
-        let breaker = CircuitBreaker::with_runtime(
-            &mtaio::DynRuntime::new(&rt),
-            BreakerConfig::new().listener(counts.clone()),
-        );
+        let breaker = CircuitBreaker::builder(&rt).listener(counts.clone()).build();
         let breaker = breaker.unwrap();
         breaker.run(async { Err::<(), _>("down") }).await.unwrap_err();
         let states = ["closed", "open", "half_open", "forced_closed", "forced_open"];

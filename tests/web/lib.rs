@@ -61,8 +61,9 @@ pub fn can_catch_panics() -> bool {
 #[wasm_bindgen]
 pub async fn ask(question: String) -> Result<String, JsError> {
     let answer = Web.spawn(async move {
-        let policy =
-            Policy::builder(&Web).retry(Retry::builder().max_attempts(3).build()?).build()?;
+        let policy = Policy::builder(&Web)
+            .retry(Retry::builder().max_attempts(3).any_error().build()?)
+            .build()?;
         let answer = policy.run(async |_attempt| local(answer(&question)).await).await?;
         Ok::<_, Box<dyn Error + Send + Sync>>(answer.to_uppercase())
     });

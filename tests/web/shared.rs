@@ -26,7 +26,7 @@ struct Shared {
 
 impl Shared {
     fn new() -> Result<Self, ConfigError> {
-        let retry = Retry::builder().max_attempts(3).build()?;
+        let retry = Retry::builder().max_attempts(3).any_error().build()?;
         Ok(Self {
             cache: TtlCache::new(&Web, 10)?,
             policy: Policy::builder(&Web).retry(retry).timeout(TIMEOUT).build()?.into_dyn(),

@@ -29,7 +29,7 @@ pub(super) fn list<'a>(catalog: &mut Catalog<'a>, host: &'a TokioHost) {
 fn ours(host: &TokioHost, endpoints: u32) -> Outcome<Side> {
     let rt = &host.adapter;
     let names = (0..endpoints).map(|number| format!("replica-{number}"));
-    let policy = Policy::builder(rt).retry(Retry::builder().build()?).build()?;
+    let policy = Policy::builder(rt).retry(Retry::builder().any_error().build()?).build()?;
     let client = Arc::new((Endpoints::least_busy(names).build(rt)?, policy));
 
     Ok(host.side(move |count| {

@@ -117,7 +117,7 @@ fn standard_policy(host: &TokioHost) -> Outcome<Benchmark> {
 fn policy(host: &TokioHost) -> Outcome<Benchmark> {
     let rt = &host.adapter;
     let policy = Policy::builder(rt)
-        .retry(Retry::builder().build()?)
+        .retry(Retry::builder().any_error().build()?)
         .breaker(&CircuitBreaker::builder(rt).build()?)
         .rate_limit(&RateLimiter::new(rt, Rate::per_second(MANY.get())?, MANY.get())?)
         .concurrency_limit(&ConcurrencyLimiter::new(rt, PERMITS)?)
@@ -157,7 +157,7 @@ fn timed_breaker(host: &TokioHost) -> Outcome<Benchmark> {
 fn endpoints(host: &TokioHost) -> Outcome<Benchmark> {
     let rt = &host.adapter;
     let endpoints = Endpoints::least_busy(["a", "b", "c"]).build(rt)?;
-    let policy = Policy::builder(rt).retry(Retry::builder().build()?).build()?;
+    let policy = Policy::builder(rt).retry(Retry::builder().any_error().build()?).build()?;
     Ok(alone(host, async move |_| {
         black_box(endpoints.run(&policy, |_, _| answer()).await?);
         Ok(())

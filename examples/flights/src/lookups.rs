@@ -58,6 +58,7 @@ impl<R: Runtime> Lookups<R> {
         let retry = Retry::builder()
             .first_delay(Duration::from_millis(1))
             .max_attempts(ATTEMPTS)
+            .only_retryable()
             .build()?;
         // The service is still useful if half of the calls fail.
         let breaker = CircuitBreaker::builder(rt)

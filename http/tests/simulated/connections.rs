@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use crate::common::{Body, Server, get, ms, request, seconds};
 use http::{Method, Request, Response};
 use mtaio::limit::{ConcurrencyLimiter, OwnedPermit, Rate, RateLimiter};
-use mtaio::policy::{BreakerConfig, CircuitBreaker, Policy, Retry};
+use mtaio::policy::{CircuitBreaker, Policy, Retry};
 use mtaio::{Retryable, Runtime, RuntimeExt};
 use mtaio_http::ClientLayer;
 use mtaio_http::client::Failure;
@@ -51,9 +51,7 @@ fn a_failed_response_holds_no_connection_during_the_pause() {
 #[test]
 fn a_breaker_that_opens_during_the_pause_ends_the_request() {
     Sim::run(0, |rt| async move {
-        let breaker =
-            CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), BreakerConfig::new())
-                .unwrap();
+        let breaker = CircuitBreaker::builder(&rt).open_for(ms(30_000)).build().unwrap();
         let shared = breaker.clone();
         let layer = ClientLayer::with_policy(&rt, move |rt, _| {
             let retry = Retry::constant(seconds(1)).only_retryable().build()?;
@@ -128,9 +126,7 @@ fn a_request_that_waits_for_a_limiter_holds_no_connection() {
 #[test]
 fn a_limit_inside_of_a_breaker_does_not_open_it() {
     Sim::run(0, |rt| async move {
-        let breaker =
-            CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), BreakerConfig::new())
-                .unwrap();
+        let breaker = CircuitBreaker::builder(&rt).open_for(ms(30_000)).build().unwrap();
         let shared = breaker.clone();
         let layer = ClientLayer::with_policy(&rt, move |rt, _| {
             let retry = Retry::exponential(ms(100)).only_retryable().build()?;

@@ -13,7 +13,7 @@ use http::{HeaderMap, Request, Response, StatusCode};
 use mtaio::RuntimeExt;
 use mtaio::limit::{AcquireError, ConcurrencyLimiter, KeyedRateLimiter, Rate};
 use mtaio::monitor::Registry;
-use mtaio::policy::{BreakerConfig, CircuitBreaker, Policy, PolicyError};
+use mtaio::policy::{CircuitBreaker, Policy, PolicyError};
 use mtaio_http::ReceiveDeadline;
 use mtaio_http::server::{
     LimitLayer, MetricsLayer, RejectLayer, Rejection, RejectionText, TrustedProxies,
@@ -112,8 +112,7 @@ fn the_policy_header_reports_the_rate() {
 #[test]
 fn errors_of_a_policy_become_responses() {
     Sim::run(0, |rt| async move {
-        let breaker = BreakerConfig::new().open_for(ms(2_500)).window(1);
-        let breaker = CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), breaker).unwrap();
+        let breaker = CircuitBreaker::builder(&rt).open_for(ms(2_500)).window(1).build().unwrap();
         let limit = ConcurrencyLimiter::new(&rt, 1).unwrap().max_waiting(0);
         let policy =
             Policy::builder(&rt).concurrency_limit(&limit).breaker(&breaker).timeout(ms(100));

@@ -79,10 +79,12 @@ async fn observe(net: &Net, row: &str) -> [&'static str; 7] {
 }
 
 async fn cells(rt: &Host, error: Shared, boxed: Option<Boxed>) -> [&'static str; 7] {
-    assert_eq!(retried(rt, &error, Retry::builder()).await, "yes");
-    let breaker = CircuitBreaker::builder(rt).build().unwrap();
-    assert!(breaker.run(fail(&error)).await.is_err());
-    assert_eq!(counted(&breaker.stats()), "failure");
+    assert_eq!(retried(rt, &error, Retry::builder().any_error()).await, "yes");
+    if let Some(boxed) = &boxed {
+        let breaker = CircuitBreaker::builder(rt).build().unwrap();
+        assert!(breaker.run(fail(boxed)).await.is_err());
+        assert_eq!(counted(&breaker.stats()), by_settings(rt, boxed, UnlessPermanent).await);
+    }
 
     [
         retried(rt, &error, Retry::builder().only_retryable()).await,

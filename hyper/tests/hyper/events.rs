@@ -71,7 +71,9 @@ async fn a_handler_returns_a_stream_as_server_sent_events(rt: impl Network) -> a
     let (proceed, permits) = (CancellationToken::new(), ConcurrencyLimiter::new(&rt, 8)?);
     let providers = [false, true].map(|is_up| Provider { is_up, proceed: proceed.clone() });
     let providers = Endpoints::in_order(providers).build(&rt)?;
-    let policy = Policy::builder(&rt).retry(Retry::builder().build()?).concurrency_limit(&permits);
+    let policy = Policy::builder(&rt)
+        .retry(Retry::builder().any_error().build()?)
+        .concurrency_limit(&permits);
     let policy = policy.idle_timeout(secs(600)).build()?.boxed();
     let gateway = Gateway { providers: providers.clone(), policy, calls: Arc::default() };
     let limit = LimitLayer::concurrency(&rt, 2, |_| ())?.cover_bodies();

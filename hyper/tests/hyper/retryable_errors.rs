@@ -136,8 +136,10 @@ fn every_error_keeps_its_verdict() {
 
         // The last attempt was rejected, so the error's source is that of an earlier one.
         let breaker = CircuitBreaker::builder(&rt).window(1).min_calls(1).build()?;
-        let policy =
-            Policy::builder(&rt).retry(Retry::builder().build()?).breaker(&breaker).build()?;
+        let policy = Policy::builder(&rt)
+            .retry(Retry::builder().any_error().build()?)
+            .breaker(&breaker)
+            .build()?;
         check(policy.run(async |_| Err::<(), _>(Failure::Permanent)).await.unwrap_err(), true);
 
         let unreachable = mtaio_redis::RedisNode::builder("redis://api".parse()?).connect(&rt)?;

@@ -374,7 +374,9 @@ fn your_own_endpoints_eject_a_silent_host_although_callers_give_up_first() {
         simulate(1, async |net| {
             let fleet = Fleet::new(&net, &[Silent, Healthy], millis(1));
             let endpoints = Endpoints::in_order(fleet.urls.clone()).build(&fleet.host)?;
-            let policy = Policy::builder(&fleet.host).retry(Retry::builder().build()?).build()?;
+            let policy = Policy::builder(&fleet.host)
+                .retry(Retry::builder().any_error().build()?)
+                .build()?;
             let send = |url: Arc<String>, _| fleet.http.send(request(version, &url));
             let mut failed = 0;
             for _ in 0..20 {

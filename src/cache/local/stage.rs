@@ -40,7 +40,7 @@ impl<S, R: Runtime, L: Listener + Clone> Builder<S, R, L> {
     /// # mtaio_sim::Sim::run(0, |rt| async move {
     /// # async fn seats(tailnum: &str) -> Result<u32, String> { Ok(tailnum.len() as u32) }
     /// let cache = Arc::new(TtlCache::<String, u32>::builder(512).build(&rt)?);
-    /// let retry = Retry::builder().build()?;
+    /// let retry = Retry::builder().give_up_if(|error: &String| error == "unknown plane").build()?;
     /// let policy = Policy::builder(&rt)
     ///     .deadline(Duration::from_secs(5))
     ///     .cache(&cache)

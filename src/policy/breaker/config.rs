@@ -2,36 +2,9 @@ use std::time::Duration;
 
 use super::window::{BUCKETS, Tally};
 use crate::config::{ConfigError, check, check_period};
-use crate::macros::debug_shows;
-use crate::policy::listener::Listener;
 
-/// The settings of a [`CircuitBreaker`](super::CircuitBreaker), with a listener. The defaults match
-/// [`BreakerSettings`], except that the breaker opens for 30 s.
-///
-/// # Examples
-///
-/// ```
-/// use mtaio::policy::{BreakerConfig, CircuitBreaker};
-///
-/// # mtaio_sim::Sim::run(0, |rt| async move {
-/// let config = BreakerConfig::new().window(20).min_calls(2);
-/// let supplier = CircuitBreaker::with_runtime(&rt, config)?;
-///
-/// supplier.try_begin()?.failure();
-/// supplier.try_begin()?.failure();
-/// assert!(supplier.stats().is_rejecting);
-/// # anyhow::Ok(())
-/// # }).unwrap();
-/// ```
-#[derive(Clone, Copy)]
-#[must_use = "settings do nothing by themselves"]
-pub struct BreakerConfig<L = ()> {
-    pub(crate) settings: BreakerSettings,
-    pub(super) listener: L,
-}
-
-/// The settings of a [`CircuitBreaker`](super::CircuitBreaker) as plain data. They convert into a [`BreakerConfig`],
-/// which documents them.
+/// The settings of a [`CircuitBreaker`](super::CircuitBreaker) as plain data.
+/// [`BreakerBuilder`](super::BreakerBuilder) documents them.
 ///
 /// # Examples
 ///
@@ -57,7 +30,6 @@ pub struct BreakerSettings {
     /// The failure rate at which the breaker opens. Default: 0.5.
     pub failure_rate: f64,
     /// The duration at which a call counts as slow. Default: `None`.
-    /// Read the caveats of [`BreakerConfig::slow_calls`] before you set it.
     pub slow_after: Option<Duration>,
     /// The slow-call rate at which the breaker opens. Default: 0.5.
     pub slow_rate: f64,
@@ -67,85 +39,6 @@ pub struct BreakerSettings {
     pub open_for: Duration,
     /// The number of probe calls admitted while half-open. Default: 3.
     pub probes: u32,
-}
-
-impl BreakerConfig {
-    /// Returns settings with which the breaker opens for 30 s.
-    /// [`CircuitBreaker::builder`](super::CircuitBreaker::builder) defaults to 5 s.
-    pub const fn new() -> Self {
-        let settings = BreakerSettings {
-            window: 100,
-            time_window: None,
-            failure_rate: 0.5,
-            slow_after: None,
-            slow_rate: 0.5,
-            min_calls: None,
-            open_for: Duration::from_secs(30),
-            probes: 3,
-        };
-        Self { settings, listener: () }
-    }
-}
-
-impl<L> BreakerConfig<L> {
-    /// Uses a window of the last `calls` calls, from 1 to 1,000,000, instead of a [`time_window`](Self::time_window).
-    pub const fn window(mut self, calls: u32) -> Self {
-        self.settings.window = calls;
-        self.settings.time_window = None;
-        self
-    }
-
-    /// Uses a window covering the last `time`, with a resolution of one tenth of `time`, instead of a count-based
-    /// [`window`](Self::window).
-    pub const fn time_window(mut self, time: Duration) -> Self {
-        self.settings.time_window = Some(time);
-        self
-    }
-
-    /// Sets the failure rate at which the breaker opens: more than 0 and at most 1.
-    pub const fn failure_rate(mut self, rate: f64) -> Self {
-        self.settings.failure_rate = rate;
-        self
-    }
-
-    /// Also opens the breaker when the fraction of slow calls in the window reaches `rate`. A call is slow if it took
-    /// `after` or longer, whether or not it succeeded. Each call then reads the clock twice.
-    ///
-    /// The time includes sending the request, so a caller's stalled upload counts as a slow call.
-    ///
-    /// **Don't set this on the breaker of a policy that is used with
-    /// [`Endpoints`](crate::policy::Endpoints).** One hanging host would open it, and block the
-    /// healthy ones.
-    pub const fn slow_calls(mut self, after: Duration, rate: f64) -> Self {
-        self.settings.slow_after = Some(after);
-        self.settings.slow_rate = rate;
-        self
-    }
-
-    /// Sets the minimum number of calls in the window before the breaker can open.
-    pub const fn min_calls(mut self, calls: u32) -> Self {
-        self.settings.min_calls = Some(calls);
-        self
-    }
-
-    /// Sets how long the breaker rejects calls before it admits [probes](Self::probes). This is also how long a probe
-    /// may run before the breaker admits another one in its place.
-    pub const fn open_for(mut self, time: Duration) -> Self {
-        self.settings.open_for = time;
-        self
-    }
-
-    /// Sets how many calls a half-open breaker admits, 1 to 1,000,000. The configured rates decide whether it closes or
-    /// reopens, as soon as the outstanding probes can no longer change the result.
-    pub const fn probes(mut self, calls: u32) -> Self {
-        self.settings.probes = calls;
-        self
-    }
-
-    /// Calls `listener` when the breaker opens, becomes half-open, closes, or rejects a call.
-    pub fn listener<M: Listener + 'static>(self, listener: M) -> BreakerConfig<M> {
-        BreakerConfig { settings: self.settings, listener }
-    }
 }
 
 impl BreakerSettings {
@@ -218,28 +111,17 @@ fn check_calls(field: &'static str, calls: u32) -> Result<(), ConfigError> {
     check((1..=1_000_000).contains(&calls), field, calls, "1 to 1000000")
 }
 
-impl Default for BreakerConfig {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
 impl Default for BreakerSettings {
     fn default() -> Self {
-        Self { open_for: Duration::from_secs(5), ..BreakerConfig::new().settings }
+        Self {
+            window: 100,
+            time_window: None,
+            failure_rate: 0.5,
+            slow_after: None,
+            slow_rate: 0.5,
+            min_calls: None,
+            open_for: Duration::from_secs(5),
+            probes: 3,
+        }
     }
 }
-
-impl From<&BreakerSettings> for BreakerConfig {
-    fn from(settings: &BreakerSettings) -> Self {
-        Self { settings: *settings, listener: () }
-    }
-}
-
-impl From<BreakerSettings> for BreakerConfig {
-    fn from(settings: BreakerSettings) -> Self {
-        Self { settings, listener: () }
-    }
-}
-
-debug_shows! { [L] BreakerConfig[L] { settings: settings } }

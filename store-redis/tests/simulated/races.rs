@@ -3,7 +3,7 @@
 
 use mtaio::RuntimeExt;
 use mtaio::cache::{CacheNode, DistributedCache, LayeredCache};
-use mtaio::policy::BreakerConfig;
+use mtaio::policy::BreakerSettings;
 use mtaio_redis::RedisNode;
 use mtaio_runtime::Runtime;
 use mtaio_sim::{Explore, Faults, Schedule, Sim};
@@ -19,10 +19,17 @@ async fn barrier<N: CacheNode>(rt: &Sim, node: &N) {
 }
 
 /// A breaker that never opens, as connections break often here.
-const NEVER: BreakerConfig = BreakerConfig::new().failure_rate(1.0).window(1_000).min_calls(1_000);
+fn never() -> BreakerSettings {
+    BreakerSettings {
+        failure_rate: 1.0,
+        window: 1_000,
+        min_calls: Some(1_000),
+        ..Default::default()
+    }
+}
 
 pub(crate) fn remote(rt: &Sim, node: &RedisNode) -> DistributedCache<u64, u64> {
-    let builder = DistributedCache::builder().node("peer", node.clone()).node_breaker(NEVER);
+    let builder = DistributedCache::builder().node("peer", node.clone()).node_breaker(never());
     builder.build(rt).unwrap()
 }
 

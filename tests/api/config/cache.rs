@@ -7,7 +7,7 @@ use mtaio::cache::{
     LayeredCacheBuilder, LayeredSettings, MemoryNode, NodeFaults, Rendezvous, TtlCache,
     TtlCacheBuilder,
 };
-use mtaio::policy::BreakerConfig;
+use mtaio::policy::BreakerSettings;
 use mtaio::settings::CacheSettings;
 use mtaio_sim::Sim;
 
@@ -257,7 +257,7 @@ fn distributed(rt: &Sim, table: &mut Table) {
         "window",
         [0],
         "1 to 1000000",
-        |calls| three().node_breaker(BreakerConfig::new().window(calls)).build(rt),
+        |window| three().node_breaker(BreakerSettings { window, ..Default::default() }).build(rt),
     );
 }
 

@@ -97,7 +97,6 @@ const OTHERS: &[(&str, &str)] = &[
     ("cache::TtlCacheBuilder::build_with_runtime", "capacity"),
     ("event::Batched::on", "size"),
     ("limit::AdaptiveConcurrency::new", "start"),
-    ("policy::CircuitBreaker::with_runtime", "probes"),
     ("policy::RetryBudgetBuilder::build", "ratio"),
     ("policy::RetryBuilder::first_delay", "first"),
     ("supervisor::Supervisor::restart", "restarts"),

@@ -51,7 +51,7 @@ pub(crate) fn refuse(rt: &Sim, table: &mut Table) {
     let (of, field) = ("policy::Builder::pause_on_retry_after", "pause_on_retry_after");
     let pause = |max| Policy::builder(rt).pause_on_retry_after(&rate, max);
     table.each(of, field, pauses, PAUSE, |max| pause(max).build());
-    let outside = pause(MAX_PAUSE).retry(Retry::builder().build().unwrap()).build();
+    let outside = pause(MAX_PAUSE).retry(Retry::builder().any_error().build().unwrap()).build();
     table.refused(
         of,
         field,

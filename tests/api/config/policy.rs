@@ -2,8 +2,8 @@ use std::time::Duration;
 
 use mtaio::limit::ConcurrencyLimiter;
 use mtaio::policy::{
-    Always, Batcher, BreakerConfig, BreakerSettings, BudgetSettings, CircuitBreaker, Fallback,
-    Hedge, Limit, Policy, PolicySettings, Retry, RetryBudget, RetryBuilder, RetrySettings,
+    Always, Batcher, BreakerSettings, BudgetSettings, CircuitBreaker, Hedge, Limit, Policy,
+    PolicySettings, Retry, RetryBudget, RetryBuilder, RetrySettings,
 };
 use mtaio::time::Jitter;
 use mtaio_sim::Sim;
@@ -17,7 +17,6 @@ pub(crate) fn refuse(rt: &Sim, table: &mut Table) {
     retries(table);
     budgets(table);
     breakers(rt, table);
-    breaker_builders(rt, table);
     others(rt, table);
     policies(rt, table);
     #[cfg(feature = "tower")]
@@ -81,66 +80,48 @@ fn budgets(table: &mut Table) {
 }
 
 fn breakers(rt: &Sim, table: &mut Table) {
-    let config = BreakerConfig::new;
-    let build = |config| CircuitBreaker::with_runtime(rt, config);
-    table.each("policy::CircuitBreaker::with_runtime", "probes", [0_u32], CALLS, |n| {
-        build(config().probes(n))
-    });
-    let calls = [0, 1_000_001, u32::MAX];
-    table.each("policy::BreakerConfig::window", "window", calls, CALLS, |n| {
-        build(config().window(n))
-    });
-    table.each("policy::BreakerConfig::probes", "probes", calls, CALLS, |n| {
-        build(config().probes(n))
-    });
-    table.each("policy::BreakerConfig::min_calls", "min_calls", calls, CALLS, |n| {
-        build(config().min_calls(n))
-    });
-    table.each("policy::BreakerConfig::min_calls", "min_calls", [101], "at most `window`", |n| {
-        build(config().min_calls(n))
-    });
-    table.period("policy::BreakerConfig::time_window", "time_window", |d| {
-        build(config().time_window(d))
-    });
-    let short = [Duration::from_nanos(9)];
-    table.each("policy::BreakerConfig::time_window", "time_window", short, "10 ns or more", |d| {
-        build(config().time_window(d))
-    });
-    table.period("policy::BreakerConfig::open_for", "open_for", |d| build(config().open_for(d)));
-    table.period("policy::BreakerConfig::slow_calls", "slow_calls", |d| {
-        build(config().slow_calls(d, 0.5))
-    });
-    let no_shares = || NO_PARTS.into_iter().chain([0.0]);
-    table.each("policy::BreakerConfig::slow_calls", "slow_calls", no_shares(), SHARE, |rate| {
-        build(config().slow_calls(Duration::from_secs(1), rate))
-    });
-    table.each("policy::BreakerConfig::failure_rate", "failure_rate", no_shares(), SHARE, |rate| {
-        build(config().failure_rate(rate))
-    });
-}
-
-/// The same settings through the builder, which delegates validation to [`BreakerConfig`].
-fn breaker_builders(rt: &Sim, table: &mut Table) {
-    let of = || CircuitBreaker::builder(rt);
-    table.each("policy::BreakerBuilder::build", "probes", [0], CALLS, |n| of().probes(n).build());
-    table.each("policy::BreakerBuilder::probes", "probes", [0], CALLS, |n| of().probes(n).build());
-    table.each("policy::BreakerBuilder::window", "window", [0], CALLS, |n| of().window(n).build());
-    table.each("policy::BreakerBuilder::min_calls", "min_calls", [0], CALLS, |n| {
-        of().min_calls(n).build()
-    });
-    table.each("policy::BreakerBuilder::failure_rate", "failure_rate", [0.0], SHARE, |rate| {
-        of().failure_rate(rate).build()
-    });
-    table.period("policy::BreakerBuilder::time_window", "time_window", |d| {
-        of().time_window(d).build()
+    let builder = || CircuitBreaker::builder(rt);
+    table.each("policy::BreakerBuilder::build", "probes", [0], CALLS, |n| {
+        builder().probes(n).build()
     });
     table.period("policy::BreakerBuilder::max_silence", "max_silence", |limit| {
-        of().max_silence(limit).build()
+        builder().max_silence(limit).build()
     });
-    table.period("policy::BreakerBuilder::open_for", "open_for", |d| of().open_for(d).build());
+    let calls = [0, 1_000_001, u32::MAX];
+    table.each("policy::BreakerBuilder::window", "window", calls, CALLS, |n| {
+        builder().window(n).build()
+    });
+    table.each("policy::BreakerBuilder::probes", "probes", calls, CALLS, |n| {
+        builder().probes(n).build()
+    });
+    table.each("policy::BreakerBuilder::min_calls", "min_calls", calls, CALLS, |n| {
+        builder().min_calls(n).build()
+    });
+    table.each("policy::BreakerBuilder::min_calls", "min_calls", [101], "at most `window`", |n| {
+        builder().min_calls(n).build()
+    });
+    table.period("policy::BreakerBuilder::time_window", "time_window", |d| {
+        builder().time_window(d).build()
+    });
+    let short = [Duration::from_nanos(9)];
+    table.each("policy::BreakerBuilder::time_window", "time_window", short, "10 ns or more", |d| {
+        builder().time_window(d).build()
+    });
+    table.period("policy::BreakerBuilder::open_for", "open_for", |d| builder().open_for(d).build());
     table.period("policy::BreakerBuilder::slow_calls", "slow_calls", |d| {
-        of().slow_calls(d, 0.5).build()
+        builder().slow_calls(d, 0.5).build()
     });
+    let no_shares = || NO_PARTS.into_iter().chain([0.0]);
+    table.each("policy::BreakerBuilder::slow_calls", "slow_calls", no_shares(), SHARE, |rate| {
+        builder().slow_calls(Duration::from_secs(1), rate).build()
+    });
+    table.each(
+        "policy::BreakerBuilder::failure_rate",
+        "failure_rate",
+        no_shares(),
+        SHARE,
+        |rate| builder().failure_rate(rate).build(),
+    );
 }
 
 fn others(rt: &Sim, table: &mut Table) {
@@ -148,9 +129,6 @@ fn others(rt: &Sim, table: &mut Table) {
     let hedge = Hedge::after(Duration::from_secs(1)).unwrap();
     table.each("policy::Hedge::max_calls", "max_calls", [0, 1, 101, u32::MAX], "2 to 100", |n| {
         hedge.clone().max_calls(n)
-    });
-    table.period("policy::Fallback::last_good_within", "last_good_within", |d| {
-        Fallback::<mtaio::policy::LastGood<u32>>::last_good_within(rt, d)
     });
     let bulk = || {
         Batcher::<u32, u32, String>::builder(rt, async |inputs: Vec<u32>| {
@@ -207,9 +185,7 @@ fn policies(rt: &Sim, table: &mut Table) {
     let refused = in_use.boxed::<(), ()>().apply(&settings);
     table.refused("policy::Shared::take", "settings", "retry.max_attempts = 0", SOME, refused);
     table.each("policy::CircuitBreaker::apply", "probes", [0_u32], CALLS, |probes| {
-        let breaker =
-            CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(rt), BreakerConfig::new())
-                .unwrap();
+        let breaker = CircuitBreaker::builder(rt).build().unwrap();
         breaker.apply(&BreakerSettings { probes, ..BreakerSettings::default() })
     });
     table.each("policy::RetryBudget::apply", "ratio", [0.0], "0.001 to 10", |ratio| {

@@ -34,7 +34,8 @@ impl Door {
 fn a_retry_yields() {
     Sim::run(0, |rt| async move {
         let door = Door::opened_by_another_task(&rt);
-        let retry = Retry::constant(Duration::ZERO).unlimited_attempts().build().unwrap();
+        let retry =
+            Retry::constant(Duration::ZERO).unlimited_attempts().any_error().build().unwrap();
         let ask = async move |attempt: Attempt| door.ask(attempt.number().into());
         assert_eq!(retry.run(&rt, ask).await.map_err(|_| ()), Ok(()));
     });
@@ -44,7 +45,8 @@ fn a_retry_yields() {
 fn a_retry_in_a_policy_yields() {
     Sim::run(0, |rt| async move {
         let door = Door::opened_by_another_task(&rt);
-        let retry = Retry::constant(Duration::ZERO).unlimited_attempts().build().unwrap();
+        let retry =
+            Retry::constant(Duration::ZERO).unlimited_attempts().any_error().build().unwrap();
         let policy = Policy::builder(&rt).retry(retry).build().unwrap();
         let ask = async move |attempt: Attempt| door.ask(attempt.number().into());
         assert_eq!(policy.run(ask).await.map_err(|_| ()), Ok(()));

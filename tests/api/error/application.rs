@@ -131,7 +131,7 @@ macro_rules! applications {
 
             impl App {
                 async fn new(rt: DynRuntime) -> Result<Self> {
-                    let policy = Policy::builder(&rt).retry(Retry::default());
+                    let policy = Policy::builder(&rt).retry(Retry::builder().any_error().build().unwrap());
                     let policy = policy.timeout(Duration::from_secs(1)).build().unwrap().into_dyn();
                     let prices = Arc::new(TtlCache::new(&rt, 100).unwrap());
 

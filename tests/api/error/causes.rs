@@ -55,9 +55,14 @@ fn a_generic_wrapper_passes_the_flag_on() {
 fn exhausted_retries_pass_the_flag_on() {
     Sim::run(0, async |rt| {
         let fail = async |_| Err::<(), _>(failure());
-        reaches_the_root_cause(&Retry::default().run(&rt, fail).await.unwrap_err());
+        reaches_the_root_cause(
+            &Retry::builder().any_error().build().unwrap().run(&rt, fail).await.unwrap_err(),
+        );
 
-        let policy = Policy::builder(&rt).retry(Retry::default()).build().unwrap();
+        let policy = Policy::builder(&rt)
+            .retry(Retry::builder().any_error().build().unwrap())
+            .build()
+            .unwrap();
         let error = policy.run(fail).await.unwrap_err();
         assert_eq!(error.attempts(), 3);
 

@@ -73,7 +73,7 @@ fn the_body_of_a_boxed_pipeline_can_borrow() {
 fn an_async_closure_runs_a_breaker_in_a_retry_or_a_hedge() {
     let results = spawned(|rt| async move {
         let breaker = CircuitBreaker::builder(&rt).build().unwrap();
-        let retry = Retry::default();
+        let retry = Retry::builder().any_error().build().unwrap();
         let hedge = Hedge::after(LONG).unwrap();
 
         let retried = retry.run(&rt, async |_| breaker.run(double(1)).await).await.unwrap();

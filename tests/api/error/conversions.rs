@@ -168,7 +168,7 @@ fn a_gather_error_shows_its_cause_once() {
 fn boxed_errors_convert_with_into_std() {
     type BoxError = Box<dyn std::error::Error + Send + Sync>;
     async fn call(rt: &Sim) -> Result<(), BoxError> {
-        let retry = Retry::exponential(Duration::from_secs(1)).build()?;
+        let retry = Retry::exponential(Duration::from_secs(1)).any_error().build()?;
         let policy = Policy::builder(rt).retry(retry).build()?;
         let busy = || BoxError::from(RetryAfter::new(Duration::from_secs(1), "busy"));
         let result = policy.run(async move |_| Err::<(), _>(busy())).await;

@@ -63,7 +63,11 @@ fn a_components_own_failure_becomes_the_librarys_error() {
 #[test]
 fn a_timeout_stays_a_retryable_timeout() {
     Sim::run(0, async |rt| {
-        let policy = Policy::builder(&rt).retry(Retry::default()).timeout(SECOND).build().unwrap();
+        let policy = Policy::builder(&rt)
+            .retry(Retry::builder().any_error().build().unwrap())
+            .timeout(SECOND)
+            .build()
+            .unwrap();
         let hang = async |_| pending::<anyhow::Result<()>>().await;
 
         let error = policy.run(hang).await.flatten_err().unwrap_err();
@@ -94,7 +98,10 @@ fn an_executors_single_task_has_one_error() {
 fn retries_end_with_the_last_error() {
     Sim::run(0, async |rt| {
         let fail = async |attempt: Attempt| Err::<(), _>(attempt.number());
-        assert_eq!(Retry::default().run(&rt, fail).await.flatten_err(), Err(3));
+        assert_eq!(
+            Retry::builder().any_error().build().unwrap().run(&rt, fail).await.flatten_err(),
+            Err(3)
+        );
     });
 }
 
@@ -178,7 +185,11 @@ fn loads_that_call_each_other_return_an_error_that_is_cheap_to_inspect() {
 #[test]
 fn the_default_retry_retries_even_a_give_up() {
     Sim::run(0, async |rt| {
-        let policy = Policy::builder(&rt).retry(Retry::default()).build().unwrap().into_dyn();
+        let policy = Policy::builder(&rt)
+            .retry(Retry::builder().any_error().build().unwrap())
+            .build()
+            .unwrap()
+            .into_dyn();
 
         let (calls, error) = count_calls(&rt, &policy, || GiveUp::new("no such user").into()).await;
         assert_eq!(calls, 3);
@@ -190,7 +201,7 @@ fn the_default_retry_retries_even_a_give_up() {
 fn the_default_retry_is_the_builders() {
     assert_eq!(
         format!("{:?}", Retry::default()),
-        format!("{:?}", Retry::builder().build().unwrap())
+        format!("{:?}", Retry::builder().unless_permanent().build().unwrap())
     );
 }
 

@@ -36,7 +36,8 @@ async fn retried_stage_with_a_sink(rt: Tokio) {
 
 async fn concurrent_stage(rt: Tokio) {
     let stages = pipeline::<Error>().map_async(Parallel::ordered(2), fail);
-    let stages = stages.retry(&rt, Retry::default()).try_dead_letter(succeed);
+    let stages =
+        stages.retry(&rt, Retry::default()).try_dead_letter(succeed);
     assert_eq!(stages.build().unwrap().run(&rt, stream::iter([1])).await.dead_lettered, 1);
 }
 
@@ -47,7 +48,9 @@ async fn unordered_stage(rt: Tokio) {
 
 async fn keyed_stage(rt: Tokio) {
     let by_key = Parallel::by_key(2, |item: &u32| *item).across_calls();
-    let stages = pipeline::<Error>().map_async(by_key, succeed).retry(&rt, Retry::default());
+    let stages = pipeline::<Error>()
+        .map_async(by_key, succeed)
+        .retry(&rt, Retry::default());
     assert_eq!(stages.build().unwrap().run(&rt, stream::iter([1, 1])).await.delivered, 2);
 }
 
@@ -65,13 +68,15 @@ async fn batch_each(rt: Tokio) {
 
 async fn retried_batch_each(rt: Tokio) {
     let stages = pipeline::<Error>().batch_each(Batch::size(1), fail_each);
-    let stages = stages.retry(&rt, Retry::default()).try_dead_letter(succeed);
+    let stages =
+        stages.retry(&rt, Retry::default()).try_dead_letter(succeed);
     assert_eq!(stages.build().unwrap().run(&rt, stream::iter([1])).await.dead_lettered, 1);
 }
 
 async fn concurrent_batch_each(rt: Tokio) {
     let stages = pipeline::<Error>().batch_each(Batch::size(1).concurrency(2), fail_each);
-    let stages = stages.retry(&rt, Retry::default()).try_dead_letter(succeed);
+    let stages =
+        stages.retry(&rt, Retry::default()).try_dead_letter(succeed);
     assert_eq!(stages.build().unwrap().run(&rt, stream::iter([1])).await.dead_lettered, 1);
 }
 

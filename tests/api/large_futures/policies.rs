@@ -24,7 +24,7 @@ where
     Policy::builder(rt)
         .fallback(Fallback::value(T::default()))
         .deadline(MINUTE * 9)
-        .retry(Retry::default())
+        .retry(Retry::builder().any_error().build().unwrap())
         .hedge(Hedge::after(MINUTE).unwrap())
         .breaker(&CircuitBreaker::builder(rt).build().unwrap())
         .rate_limit(&RateLimiter::new(rt, Rate::per_second(9).unwrap(), 9).unwrap())
@@ -62,7 +62,8 @@ async fn every_stage(rt: Tokio) {
 async fn keyed_stages(rt: Tokio) {
     let cache = Arc::new(TtlCache::<u32, u32>::new(&rt, 9).unwrap());
     let rate = KeyedRateLimiter::<u32>::new(&rt, Rate::per_second(9).unwrap(), 9).unwrap();
-    let policy = Policy::builder(&rt).cache(&cache).retry(Retry::default());
+    let policy =
+        Policy::builder(&rt).cache(&cache).retry(Retry::builder().any_error().build().unwrap());
     let policy = policy.rate_limit_by_key(&rate).timeout(MINUTE).build().unwrap();
     policy.run_for(&1, |_| large(Ok::<u32, String>(0))).await.unwrap();
 }
@@ -83,7 +84,9 @@ async fn stream_opening(rt: Tokio) {
 }
 
 async fn stream_items(rt: Tokio) {
-    let policy = Policy::builder(&rt).retry(Retry::default()).idle_timeout(MINUTE);
+    let policy = Policy::builder(&rt)
+        .retry(Retry::builder().any_error().build().unwrap())
+        .idle_timeout(MINUTE);
     let policy = policy.build().unwrap();
     let open = async |_| Ok(stream::iter(0..2).then(|_| call::<()>()));
     let items = policy.run_stream(open).await.unwrap();
@@ -91,11 +94,11 @@ async fn stream_items(rt: Tokio) {
 }
 
 async fn retry(rt: Tokio) {
-    Retry::default().run(&rt, flaky).await.unwrap();
+    Retry::builder().any_error().build().unwrap().run(&rt, flaky).await.unwrap();
 }
 
 async fn retry_wrap(rt: Tokio) {
-    Retry::default().wrap(&rt, |()| call::<()>())(()).await.unwrap();
+    Retry::builder().any_error().build().unwrap().wrap(&rt, |()| call::<()>())(()).await.unwrap();
 }
 
 async fn breaker(rt: Tokio) {

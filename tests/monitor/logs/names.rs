@@ -297,7 +297,7 @@ fn an_enclosing_span_names_an_anonymous_event() {
     let log = Recorder::warnings();
     let _guard = set_subscriber(log.clone());
     Sim::run(0, async |rt| {
-        let retry = Retry::constant(ms(10)).max_attempts(2).build().unwrap();
+        let retry = Retry::constant(ms(10)).max_attempts(2).any_error().build().unwrap();
         let call = retry.run(&rt, async |_| Err::<(), _>("down"));
         call.instrument(warn_span!("stock")).await.unwrap_err();
     });

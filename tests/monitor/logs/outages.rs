@@ -122,7 +122,7 @@ fn a_skipped_batch_counts_as_its_items_and_dead_letters_do_not_count() {
 #[test]
 fn wait_for_breaker_warns_once_outside_a_policy() {
     let (lines, _) = logged(async |rt: Sim| {
-        let retry = || Retry::builder().wait_for_breaker().build().unwrap();
+        let retry = || Retry::builder().wait_for_breaker().any_error().build().unwrap();
         let alone = retry();
         for _ in 0..3 {
             alone.clone().run(&rt, async |_| check(0)).await.unwrap_err();
@@ -143,9 +143,15 @@ fn wait_for_breaker_warns_once_outside_a_policy() {
     assert_eq!(ignored_warnings(&lines), 4);
 
     let (lines, _) = logged(async |rt: Sim| {
-        let waiting = Retry::builder().wait_for_breaker().build().unwrap();
+        let waiting = Retry::builder().wait_for_breaker().any_error().build().unwrap();
         waiting.run(&rt, async |_| check(99)).await.unwrap();
-        Retry::builder().build().unwrap().run(&rt, async |_| check(0)).await.unwrap_err();
+        Retry::builder()
+            .any_error()
+            .build()
+            .unwrap()
+            .run(&rt, async |_| check(0))
+            .await
+            .unwrap_err();
     });
     assert_eq!(ignored_warnings(&lines), 0);
 }

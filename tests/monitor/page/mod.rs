@@ -24,7 +24,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use mtaio::monitor::{Collection, Monitor, Page, Registry, Section, Severity};
-use mtaio::policy::{BreakerConfig, CircuitBreaker};
+use mtaio::policy::CircuitBreaker;
 use mtaio::{Runtime, RuntimeExt, TtlCache};
 use mtaio_sim::Sim;
 use mtaio_test::browser::Browser;
@@ -53,8 +53,7 @@ fn service(rt: &impl Runtime) -> Service {
     let cache = Arc::new(TtlCache::new(rt, 10_000).unwrap());
     let watched = Arc::clone(&cache);
     registry.watch("sessions", move || watched.stats()).unwrap();
-    let breaker =
-        CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(rt), BreakerConfig::new()).unwrap();
+    let breaker = CircuitBreaker::builder(rt).open_for(ms(30_000)).build().unwrap();
     let watched = breaker.clone();
     registry.watch(HOSTILE, move || watched.stats()).unwrap();
     let report = |metrics: &mut Collection| {

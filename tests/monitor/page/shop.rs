@@ -10,7 +10,7 @@ use mtaio::monitor::{
     Process, Profiler, Registry, Rule, Severity, Signal, System, SystemSource,
 };
 use mtaio::observable::Observable;
-use mtaio::policy::{Attempt, BoxPolicy, BreakerConfig, CircuitBreaker, Policy, Retry};
+use mtaio::policy::{Attempt, BoxPolicy, CircuitBreaker, Policy, Retry};
 use mtaio::queue::{Overflow, Queue};
 use mtaio::supervisor::Supervisor;
 use mtaio::time::Jitter;
@@ -154,11 +154,8 @@ impl Backend {
             name => format!("{name}-{}", number / NAMES.len()),
         };
         let counts = PolicyCounts::new();
-        let retry = Retry::exponential(ms(20)).jitter(Jitter::Full).max_attempts(3);
-        let breaker = CircuitBreaker::with_runtime(
-            &mtaio::DynRuntime::new(rt),
-            BreakerConfig::new().window(40).open_for(ms(15_000)),
-        )?;
+        let retry = Retry::exponential(ms(20)).jitter(Jitter::Full).max_attempts(3).any_error();
+        let breaker = CircuitBreaker::builder(rt).window(40).open_for(ms(15_000)).build()?;
         let calls = ConcurrencyLimiter::new(rt, 8)?.max_waiting(40);
         let policy = Policy::builder(rt)
             .listener(counts.clone())

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mtaio::RuntimeExt;
 use mtaio::monitor::{Monitor, Page, Registry};
-use mtaio::policy::{BreakerConfig, CircuitBreaker};
+use mtaio::policy::CircuitBreaker;
 use mtaio_sim::Sim;
 use mtaio_test::browser::Browser;
 use serde_json::json;
@@ -23,8 +23,7 @@ pub fn monitored(rt: &Sim, registry: &Registry) -> (Monitor, Page) {
 }
 
 pub fn watched_breaker(rt: &Sim, registry: &Registry, name: &str) -> CircuitBreaker {
-    let breaker =
-        CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(rt), BreakerConfig::new()).unwrap();
+    let breaker = CircuitBreaker::builder(rt).open_for(Duration::from_secs(30)).build().unwrap();
     let watched = breaker.clone();
     registry.watch(name, move || watched.stats()).unwrap();
     breaker

@@ -13,7 +13,7 @@ use mtaio::monitor::{
     HistogramOptions, Monitor, Page, PolicyCounts, Registry, Rule, RunTotals, Severity, Signal,
 };
 use mtaio::pipeline::pipeline;
-use mtaio::policy::{Attempt, BreakerConfig, CircuitBreaker, Policy, Retry};
+use mtaio::policy::{Attempt, CircuitBreaker, Policy, Retry};
 use mtaio::queue::{Overflow, Queue};
 use mtaio::supervisor::Supervisor;
 use mtaio::{CancellationToken, RuntimeExt, TaskExecutor, TtlCache};
@@ -86,12 +86,7 @@ async fn run(rt: Sim) -> Seen {
     monitor.start();
 
     let customers = PerKey::<String, _>::builder(&rt)
-        .build(|rt, _| {
-            CircuitBreaker::with_runtime(
-                &mtaio::DynRuntime::new(rt),
-                BreakerConfig::new().open_for(MINUTE * 5),
-            )
-        })
+        .build(|rt, _| CircuitBreaker::builder(rt).open_for(MINUTE * 5).build())
         .unwrap();
     registry.watch_per_key("customers", &customers, CircuitBreaker::stats).unwrap();
 
@@ -138,7 +133,7 @@ async fn run(rt: Sim) -> Seen {
     let counts = PolicyCounts::new();
     let watched = counts.clone();
     registry.watch("payments", move || watched.clone()).unwrap();
-    let retry = Retry::exponential(ms(1)).max_attempts(2).build().unwrap();
+    let retry = Retry::exponential(ms(1)).max_attempts(2).any_error().build().unwrap();
     let payments =
         Policy::builder(&rt).listener(counts).retry(retry).timeout(ms(100)).build().unwrap();
 

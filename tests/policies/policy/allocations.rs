@@ -7,9 +7,7 @@ use std::task::{Context, Poll, Waker};
 use allocation_counter::measure;
 use mtaio::Runtime;
 use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter};
-use mtaio::policy::{
-    Attempt, BreakerConfig, CircuitBreaker, Fallback, Hedge, Policy, PolicyError, Retry, Stage,
-};
+use mtaio::policy::{Attempt, CircuitBreaker, Fallback, Hedge, Policy, PolicyError, Retry, Stage};
 use mtaio_sim::Sim;
 use mtaio_test::{LONG, ms};
 
@@ -28,14 +26,13 @@ fn in_the_steady_state<F: Future<Output = Result<u32, PolicyError<String>>>>(
 }
 
 fn whole_policy<R: Runtime>(rt: &R) -> Policy<impl Stage<u32, String> + 'static> {
-    let breaker =
-        CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(rt), BreakerConfig::new()).unwrap();
+    let breaker = CircuitBreaker::builder(rt).build().unwrap();
     let permits = ConcurrencyLimiter::new(rt, 2).unwrap();
     let rate = RateLimiter::new(rt, Rate::per_second(1_000_000).unwrap(), 1_000).unwrap();
     Policy::builder(rt)
-        .fallback(Fallback::last_good())
+        .fallback(Fallback::value(0))
         .deadline(LONG)
-        .retry(Retry::constant(ms(1)).build().unwrap())
+        .retry(Retry::constant(ms(1)).any_error().build().unwrap())
         .hedge(Hedge::after(ms(100)).unwrap())
         .breaker(&breaker)
         .concurrency_limit(&permits)
@@ -70,7 +67,11 @@ fn a_boxed_policy_allocates_once_per_call_and_attempt() {
 #[test]
 fn a_dyn_policy_allocates_no_more_than_a_boxed_one() {
     Sim::run(0, async |rt| {
-        let policy = Policy::builder(&rt).retry(Retry::default()).timeout(LONG).build().unwrap();
+        let policy = Policy::builder(&rt)
+            .retry(Retry::builder().any_error().build().unwrap())
+            .timeout(LONG)
+            .build()
+            .unwrap();
         let policy = policy.into_dyn();
         let allocations = in_the_steady_state(|| policy.run(async |_| Ok(1)));
         // Each call also creates two mutexes.

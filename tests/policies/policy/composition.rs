@@ -2,8 +2,8 @@
 
 use mtaio::limit::{AcquireError, ConcurrencyLimiter, Outcome, Rate, RateLimiter};
 use mtaio::policy::{
-    Attempt, BoxPolicy, BreakerConfig, BreakerState, CircuitBreaker, Fallback, GaveUp, Hedge,
-    Limit, Policy, PolicyError, Retry,
+    Attempt, BoxPolicy, BreakerState, CircuitBreaker, Fallback, GaveUp, Hedge, Limit, Policy,
+    PolicyError, Retry,
 };
 use mtaio::time::{Deadline, TimeLimit, timeout};
 use mtaio::{Retryable, Runtime, RuntimeExt};
@@ -12,14 +12,13 @@ use mtaio_test::{LONG, eventually, ms, on_every_runtime};
 use crate::policy::Count;
 
 async fn all_stages_let_a_good_call_through<R: Runtime>(rt: R) {
-    let breaker =
-        CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), BreakerConfig::new()).unwrap();
+    let breaker = CircuitBreaker::builder(&rt).build().unwrap();
     let permits = ConcurrencyLimiter::new(&rt, 2).unwrap();
     let rate = RateLimiter::new(&rt, Rate::per_second(1_000).unwrap(), 100).unwrap();
     let policy = Policy::with_runtime(&rt)
         .fallback(Fallback::value(0))
         .deadline(LONG)
-        .retry(Retry::constant(ms(1)).build().unwrap())
+        .retry(Retry::constant(ms(1)).any_error().build().unwrap())
         .hedge(Hedge::after(LONG / 4).unwrap())
         .breaker(&breaker)
         .concurrency_limit(&permits)
@@ -44,7 +43,7 @@ async fn all_stages_let_a_good_call_through<R: Runtime>(rt: R) {
 }
 
 async fn an_attempt_that_hangs_is_tried_again<R: Runtime>(rt: R) {
-    let retry = Retry::constant(ms(1)).max_attempts(3).build().unwrap();
+    let retry = Retry::constant(ms(1)).max_attempts(3).any_error().build().unwrap();
     let policy = Policy::builder(&rt).retry(retry).timeout(ms(5)).build().unwrap();
     let answer = policy.run(async |attempt: Attempt| {
         if attempt.number() < 3 {
@@ -62,7 +61,7 @@ async fn an_attempt_that_hangs_is_tried_again<R: Runtime>(rt: R) {
 }
 
 async fn the_deadline_is_for_all_attempts<R: Runtime>(rt: R) {
-    let retry = Retry::constant(ms(4)).unlimited_attempts().build().unwrap();
+    let retry = Retry::constant(ms(4)).unlimited_attempts().any_error().build().unwrap();
     let policy = Policy::builder(&rt).deadline(ms(30)).retry(retry).build().unwrap();
     let begun = rt.now();
     let error = policy.run(async |_| Err::<(), _>("busy")).await.unwrap_err();
@@ -80,9 +79,14 @@ async fn the_deadline_is_for_all_attempts<R: Runtime>(rt: R) {
 }
 
 async fn an_open_breaker_ends_the_attempts<R: Runtime>(rt: R) {
-    let config = BreakerConfig::new().window(2).min_calls(2).failure_rate(1.0).open_for(LONG);
-    let breaker = CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), config).unwrap();
-    let retry = Retry::constant(ms(1)).max_attempts(9).build().unwrap();
+    let breaker = CircuitBreaker::builder(&rt)
+        .window(2)
+        .min_calls(2)
+        .failure_rate(1.0)
+        .open_for(LONG)
+        .build()
+        .unwrap();
+    let retry = Retry::constant(ms(1)).max_attempts(9).any_error().build().unwrap();
     let policy = Policy::builder(&rt).retry(retry).breaker(&breaker).build().unwrap();
     let count = Count::default();
     let calls = count.clone();
@@ -104,8 +108,8 @@ async fn an_open_breaker_ends_the_attempts<R: Runtime>(rt: R) {
 }
 
 async fn some_errors_are_not_failures<R: Runtime>(rt: R) {
-    let config = BreakerConfig::new().window(2).min_calls(1).open_for(LONG);
-    let breaker = CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), config).unwrap();
+    let breaker =
+        CircuitBreaker::builder(&rt).window(2).min_calls(1).open_for(LONG).build().unwrap();
     let is_failure = |error: &&str| *error != "no such name";
     let policy = Policy::builder(&rt).breaker_with(&breaker, is_failure).build().unwrap();
     for _ in 0..3 {
@@ -120,8 +124,7 @@ async fn some_errors_are_not_failures<R: Runtime>(rt: R) {
 /// A call that an inner stage rejects doesn't count for a breaker, and its rate limit token is
 /// refunded.
 async fn a_call_rejected_by_an_inner_stage_is_not_made<R: Runtime>(rt: R) {
-    let breaker =
-        CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), BreakerConfig::new()).unwrap();
+    let breaker = CircuitBreaker::builder(&rt).build().unwrap();
     let rate = RateLimiter::new(&rt, Rate::per_day(1).unwrap(), 1).unwrap();
     let permits = ConcurrencyLimiter::new(&rt, 1).unwrap().max_waiting(0);
     let policy = Policy::builder(&rt)
@@ -201,7 +204,7 @@ async fn callers_share_a_policys_state<R: Runtime>(rt: R) {
 }
 
 async fn a_wrapped_function_can_be_spawned_and_reused<R: Runtime>(rt: R) {
-    let retry = Retry::constant(ms(1)).build().unwrap();
+    let retry = Retry::constant(ms(1)).any_error().build().unwrap();
     let policy = Policy::builder(&rt).retry(retry).timeout(LONG).build().unwrap();
     let count = Count::default();
     let calls = count.clone();
@@ -222,7 +225,7 @@ async fn a_wrapped_function_can_be_spawned_and_reused<R: Runtime>(rt: R) {
 
 async fn an_outer_deadline_ends_the_wait_for_a_permit<R: Runtime>(rt: R) {
     let permits = ConcurrencyLimiter::new(&rt, 1).unwrap();
-    let retry = Retry::constant(ms(1)).unlimited_attempts().build().unwrap();
+    let retry = Retry::constant(ms(1)).unlimited_attempts().any_error().build().unwrap();
     let policy = Policy::builder(&rt)
         .deadline(ms(10))
         .retry(retry)
@@ -264,7 +267,7 @@ async fn a_timeout_outside_a_permit_includes_the_wait<R: Runtime>(rt: R) {
 async fn a_wrapped_error_knows_whether_to_try_again<R: Runtime>(rt: R) {
     type Wrapped = Box<dyn std::error::Error + Send + Sync>;
 
-    let retry = Retry::constant(ms(1)).max_attempts(2).build().unwrap();
+    let retry = Retry::constant(ms(1)).max_attempts(2).any_error().build().unwrap();
     let policy = Policy::builder(&rt).retry(retry).timeout(ms(2)).build().unwrap();
     let late =
         policy.run(async |_| std::future::pending::<Result<(), std::fmt::Error>>().await).await;

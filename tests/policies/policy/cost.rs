@@ -28,7 +28,7 @@ fn used(tokens: &RateLimiter) -> u32 {
 
 async fn each_attempt_is_charged_according_to_how_it_ends<R: Runtime>(rt: R) {
     let tokens = tokens(&rt);
-    let retry = Retry::constant(ms(1)).build().unwrap();
+    let retry = Retry::constant(ms(1)).any_error().build().unwrap();
     let policy = Policy::builder(&rt).retry(retry).cost_limit(&tokens).timeout(ms(5));
     let policy: BoxPolicy<u32, &str> = policy.build().unwrap().boxed();
 

@@ -40,7 +40,11 @@ impl Client {
 }
 
 async fn calls_may_return_any_type_and_borrow<R: Runtime>(rt: R) {
-    let policy = Policy::builder(&rt).retry(Retry::default()).timeout(LONG).build().unwrap();
+    let policy = Policy::builder(&rt)
+        .retry(Retry::builder().any_error().build().unwrap())
+        .timeout(LONG)
+        .build()
+        .unwrap();
     let client = Client { policy: policy.into_dyn() };
 
     // Spawning shows that the futures are `Send`.
@@ -79,7 +83,9 @@ async fn a_hedge_returns_the_faster_value_and_drops_the_other<R: Runtime>(rt: R)
 
 async fn a_cancelled_call_releases_its_permit<R: Runtime>(rt: R) {
     let limiter = ConcurrencyLimiter::new(&rt, 1).unwrap();
-    let policy = Policy::builder(&rt).retry(Retry::default()).concurrency_limit(&limiter);
+    let policy = Policy::builder(&rt)
+        .retry(Retry::builder().any_error().build().unwrap())
+        .concurrency_limit(&limiter);
     let policy: DynPolicy<&str> = policy.build().unwrap().into_dyn();
 
     let hung = policy.run(async |_| pending::<Result<u8, _>>().await);

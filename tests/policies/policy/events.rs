@@ -35,7 +35,7 @@ fn events_reach_both_the_policys_and_the_retrys_listener() {
     Sim::run(0, async |rt| {
         let (all, own) = (Heard::default(), Heard::default());
         let permits = ConcurrencyLimiter::new(&rt, 1).unwrap().max_waiting(0);
-        let retry = Retry::constant(ms(10)).max_attempts(2).listener(own.listener());
+        let retry = Retry::constant(ms(10)).max_attempts(2).any_error().listener(own.listener());
         let policy = Policy::builder(&rt)
             .listener(all.listener())
             .retry(retry.build().unwrap())
@@ -77,7 +77,7 @@ fn events_reach_both_the_policys_and_the_retrys_listener() {
 fn a_panicking_listener_is_contained() {
     Sim::run(0, async |rt| {
         let own = Heard::default();
-        let retry = Retry::constant(ms(1)).listener(own.listener()).build().unwrap();
+        let retry = Retry::constant(ms(1)).listener(own.listener()).any_error().build().unwrap();
         let policy = Policy::builder(&rt)
             .listener(|_: &PolicyEvent| panic!("on purpose"))
             .retry(retry)

@@ -1,9 +1,9 @@
 //! Fallbacks.
 
 use mtaio::limit::ConcurrencyLimiter;
-use mtaio::policy::{Attempt, Fallback, Policy, PolicyError, Retry};
+use mtaio::policy::{Answer, Attempt, Fallback, Policy, PolicyError, Retry};
 use mtaio::{Runtime, RuntimeExt};
-use mtaio_test::{in_virtual_time, ms, on_every_runtime};
+use mtaio_test::{ms, on_every_runtime};
 
 use crate::policy::Count;
 
@@ -15,25 +15,28 @@ async fn down() -> Result<u32, &'static str> {
     Err("down")
 }
 
-async fn the_last_good_result_is_kept_and_shared<R: Runtime>(_rt: R) {
-    let fallback = Fallback::last_good();
-    assert_eq!(fallback.run(down()).await, Err("down"), "there should be no last good result yet");
-    let clone = fallback.clone();
-    for answer in [1, 2] {
-        assert_eq!(fallback.run(up(answer)).await, Ok(answer));
+/// Its value is how many calls have succeeded.
+#[derive(Default)]
+struct Successes(Count);
+
+impl<E: Send> Answer<u32, E> for Successes {
+    async fn answer(&self, _error: E) -> Result<u32, E> {
+        Ok(self.0.get())
     }
-    assert_eq!(clone.run(down()).await, Ok(2));
-    assert_eq!(clone.run(down()).await, Ok(2), "the last good result should be kept");
+
+    fn learn(&self, _value: &u32) {
+        self.0.up();
+    }
 }
 
-async fn an_expired_result_is_not_used<R: Runtime>(rt: R) {
-    let fallback = Fallback::last_good_within(&rt, ms(40)).unwrap();
-    assert_eq!(fallback.run(up(1)).await, Ok(1));
+async fn a_custom_answer_sees_each_success<R: Runtime>(rt: R) {
+    let fallback = Fallback::new(Successes::default());
+    assert_eq!(fallback.run(up(7)).await, Ok(7));
     assert_eq!(fallback.run(down()).await, Ok(1));
-    rt.sleep(ms(41)).await;
-    assert_eq!(fallback.run(down()).await, Err("down"));
-    assert_eq!(fallback.run(up(2)).await, Ok(2));
-    assert_eq!(fallback.run(down()).await, Ok(2));
+
+    let policy = Policy::builder(&rt).fallback(fallback).build().unwrap();
+    assert_eq!(policy.run(|_| up(7)).await, Ok(7));
+    assert_eq!(policy.run(|_| down()).await, Ok(2));
 }
 
 /// The function also gets the error of a stage, and may return it.
@@ -45,7 +48,7 @@ async fn a_fallback_function_receives_the_policys_error<R: Runtime>(rt: R) {
         asked.up();
         if error.is_refused() { Ok(7) } else { Err(error) }
     });
-    let retry = Retry::constant(ms(1)).max_attempts(2).build().unwrap();
+    let retry = Retry::constant(ms(1)).max_attempts(2).any_error().build().unwrap();
     let policy = Policy::builder(&rt)
         .fallback(fallback)
         .retry(retry)
@@ -70,9 +73,7 @@ async fn a_wrapped_function_falls_back<R: Runtime>(rt: R) {
 
 on_every_runtime!(
     seeds = 10;
-    the_last_good_result_is_kept_and_shared,
+    a_custom_answer_sees_each_success,
     a_fallback_function_receives_the_policys_error,
     a_wrapped_function_falls_back,
 );
-
-in_virtual_time!(seeds = 10; an_expired_result_is_not_used);

@@ -85,7 +85,7 @@ fn one_budget_covers_retries_and_hedges_which_add_little_load() {
         Sim::run(0, async |rt| {
             let service = Service::new(&rt, profile);
             let budget = RetryBudget::builder(0.2).build().unwrap();
-            let retry = Retry::builder().budget(&budget).build().unwrap();
+            let retry = Retry::builder().budget(&budget).any_error().build().unwrap();
             let hedge = Hedge::after(ms(p95)).unwrap().budget(&budget);
             let policy = Policy::builder(&rt).retry(retry).hedge(hedge).build().unwrap();
             let attempts = Arc::new(AtomicU32::new(0));
@@ -120,7 +120,7 @@ fn endpoints_share_the_load_and_are_rarely_ejected() {
                 });
             }
             let endpoints = endpoints.build(&rt).unwrap();
-            let policy = Policy::builder(&rt).retry(Retry::builder().build().unwrap());
+            let policy = Policy::builder(&rt).retry(Retry::builder().any_error().build().unwrap());
             let policy = policy.hedge(Hedge::after(ms(p95)).unwrap()).build().unwrap();
             let shared = endpoints.clone();
             let attempt = |service: Arc<Service>, _| async move { service.call().await };

@@ -125,7 +125,7 @@ async fn a_budget_that_is_used_up_grants_no_call<R: Runtime>(rt: R) {
 /// A ratio of 0.2 allows one further call in five, whether a retry or a hedge makes it.
 async fn a_retry_and_a_hedge_share_one_deposit<R: Runtime>(rt: R) {
     let budget = RetryBudget::builder(0.2).build().unwrap();
-    let retry = Retry::constant(ms(0)).max_attempts(9).budget(&budget).build().unwrap();
+    let retry = Retry::constant(ms(0)).max_attempts(9).budget(&budget).any_error().build().unwrap();
     let hedge = Hedge::after(ms(1)).unwrap().max_calls(9).unwrap().budget(&budget);
     let fixed = Policy::builder(&rt).retry(retry).hedge(hedge).build().unwrap();
     let settings = PolicySettings {
@@ -149,6 +149,46 @@ async fn a_retry_and_a_hedge_share_one_deposit<R: Runtime>(rt: R) {
         }
         assert_eq!(count.get(), 24);
     }
+}
+
+async fn a_slowdown_does_not_double_the_load<R: Runtime>(rt: R) {
+    let hedge = Hedge::after(ms(2)).unwrap();
+    let count = Count::default();
+    let slow = async |_: Attempt| {
+        count.up();
+        rt.sleep(ms(5)).await;
+        Ok::<_, String>(())
+    };
+    for _ in 0..1_000 {
+        hedge.run(&rt, slow).await.unwrap();
+    }
+    assert_eq!(count.get(), 1_299, "expected 100 saved hedges, and then one in five calls");
+
+    // Quick calls earn hedges for the next slow ones.
+    for _ in 0..50 {
+        hedge.run(&rt, async |_: Attempt| Ok::<_, String>(())).await.unwrap();
+    }
+    for _ in 0..10 {
+        hedge.run(&rt, slow).await.unwrap();
+    }
+    assert_eq!(count.get(), 1_319);
+}
+
+async fn a_hedge_uses_the_retrys_budget_unless_it_has_its_own<R: Runtime>(rt: R) {
+    let [shared, own] = [0.1, 0.5].map(|ratio| RetryBudget::builder(ratio).build().unwrap());
+    let hedge = Hedge::after(ms(2)).unwrap();
+    for hedge in [hedge.clone(), hedge.budget(&own)] {
+        let retry = Retry::builder().unless_permanent().budget(&shared).build().unwrap();
+        let policy = Policy::builder(&rt).retry(retry).hedge(hedge).build().unwrap();
+        for _ in 0..20 {
+            let slow = async |_: Attempt| {
+                rt.sleep(ms(5)).await;
+                anyhow::Ok(())
+            };
+            policy.run(slow).await.unwrap();
+        }
+    }
+    assert_eq!((shared.stats().granted, own.stats().granted), (2, 10));
 }
 
 async fn a_wrapped_function_is_hedged<R: Runtime>(rt: R) {
@@ -179,6 +219,8 @@ mtaio_test::in_virtual_time!(
     where_all_fail_it_is_the_last_error,
     the_first_success_wins_and_the_others_are_dropped,
     a_retry_and_a_hedge_share_one_deposit,
+    a_slowdown_does_not_double_the_load,
+    a_hedge_uses_the_retrys_budget_unless_it_has_its_own,
 );
 
 /// A hedge makes no more calls than it may, alone or in a policy, and none is alive after the result or

@@ -5,8 +5,7 @@ use std::time::Duration;
 use mtaio::ConfigError;
 use mtaio::limit::{Adaptation, AdaptiveConcurrency, ConcurrencyLimiter, Rate, RateLimiter};
 use mtaio::policy::{
-    Batcher, BreakerConfig, Builder, CircuitBreaker, Fallback, Hedge, Limit, Policy, Retry,
-    Stageable,
+    Always, Batcher, Builder, CircuitBreaker, Fallback, Hedge, Limit, Policy, Retry, Stageable,
 };
 use mtaio_sim::Sim;
 use mtaio_test::ms;
@@ -32,8 +31,8 @@ fn on_a_runtime(body: fn(Sim)) {
     Sim::run(0, async move |rt| body(rt));
 }
 
-fn retry() -> Retry {
-    Retry::constant(ms(1)).build().unwrap()
+fn retry() -> Retry<Always> {
+    Retry::constant(ms(1)).any_error().build().unwrap()
 }
 
 fn hedge(delay: Duration) -> Hedge {
@@ -43,16 +42,17 @@ fn hedge(delay: Duration) -> Hedge {
 #[test]
 fn invalid_stages_around_a_retry() {
     on_a_runtime(|rt| {
-        let breaker =
-            CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), BreakerConfig::new())
-                .unwrap();
+        let breaker = CircuitBreaker::builder(&rt).build().unwrap();
         let permits = ConcurrencyLimiter::new(&rt, 1).unwrap();
         refused(
-            Policy::builder(&rt).breaker(&breaker).retry(retry()),
+            Policy::builder(&rt).breaker::<_, (), _>(&breaker).retry(retry()),
             "invalid `breaker`: outside `retry`, expected inside `retry`, where it sees each attempt",
         );
         refused(
-            Policy::builder(&rt).breaker(&breaker).concurrency_limit(&permits).retry(retry()),
+            Policy::builder(&rt)
+                .breaker::<_, (), _>(&breaker)
+                .concurrency_limit(&permits)
+                .retry(retry()),
             "invalid `breaker`: outside `retry`, expected inside `retry`, where it sees each attempt",
         );
         refused(
@@ -71,8 +71,18 @@ fn invalid_stages_around_a_retry() {
         );
         let others = ConcurrencyLimiter::new(&rt, 1).unwrap();
         built(Policy::builder(&rt).concurrency_limit(&permits).rate_limit(&others).retry(retry()));
-        built(Policy::builder(&rt).retry(retry()).breaker(&breaker).concurrency_limit(&permits));
-        built(Policy::builder(&rt).retry(retry()).concurrency_limit(&permits).breaker(&breaker));
+        built(
+            Policy::builder(&rt)
+                .retry(retry())
+                .breaker::<_, (), _>(&breaker)
+                .concurrency_limit(&permits),
+        );
+        built(
+            Policy::builder(&rt)
+                .retry(retry())
+                .concurrency_limit(&permits)
+                .breaker::<_, (), _>(&breaker),
+        );
     });
 }
 
@@ -95,7 +105,7 @@ fn unreachable_time_limits() {
         built(Policy::builder(&rt).deadline(SECOND).timeout(SECOND));
         built(Policy::builder(&rt).timeout(2 * SECOND).timeout(SECOND));
 
-        let patient = Retry::constant(ms(1)).max_time(2 * SECOND).build().unwrap();
+        let patient = Retry::constant(ms(1)).max_time(2 * SECOND).any_error().build().unwrap();
         refused(
             Policy::builder(&rt).deadline(SECOND).retry(patient.clone()),
             "invalid `max_time`: 2s, expected no more than the `deadline` around it",
@@ -150,14 +160,19 @@ fn hedges_that_never_call() {
 #[test]
 fn a_fallback_that_hides_failures() {
     on_a_runtime(|rt| {
-        let breaker =
-            CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), BreakerConfig::new())
-                .unwrap();
+        let breaker = CircuitBreaker::builder(&rt).build().unwrap();
         let fallback = || Fallback::value(0);
         for (text, refusal) in [
             ("retry", Policy::builder(&rt).retry(retry()).fallback(fallback()).build().err()),
             ("hedge", Policy::builder(&rt).hedge(hedge(SECOND)).fallback(fallback()).build().err()),
-            ("breaker", Policy::builder(&rt).breaker(&breaker).fallback(fallback()).build().err()),
+            (
+                "breaker",
+                Policy::builder(&rt)
+                    .breaker::<_, (), _>(&breaker)
+                    .fallback(fallback())
+                    .build()
+                    .err(),
+            ),
         ] {
             let allowed = "outside `retry`, `hedge` and `breaker`, which would see no failure";
             let expected = ConfigError::new("fallback", format!("inside `{text}`"), allowed);
@@ -171,17 +186,15 @@ fn a_fallback_that_hides_failures() {
 #[test]
 fn one_breaker_twice_and_no_weight() {
     on_a_runtime(|rt| {
-        let breaker =
-            CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), BreakerConfig::new())
-                .unwrap();
-        let other =
-            CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), BreakerConfig::new())
-                .unwrap();
+        let breaker = CircuitBreaker::builder(&rt).build().unwrap();
+        let other = CircuitBreaker::builder(&rt).build().unwrap();
         refused(
-            Policy::builder(&rt).breaker(&breaker).breaker(&breaker.clone()),
+            Policy::builder(&rt)
+                .breaker::<_, (), _>(&breaker)
+                .breaker::<_, (), _>(&breaker.clone()),
             "invalid `breaker`: the same as one outside of it, expected each breaker once",
         );
-        built(Policy::builder(&rt).breaker(&breaker).breaker(&other));
+        built(Policy::builder(&rt).breaker::<_, (), _>(&breaker).breaker::<_, (), _>(&other));
 
         let permits = ConcurrencyLimiter::new(&rt, 1).unwrap();
         refused(
@@ -240,8 +253,6 @@ fn invalid_settings_of_single_stages() {
         assert_eq!(refused.to_string(), format!("invalid `max_calls`: {calls}, expected 2 to 100"));
     }
     on_a_runtime(|rt| {
-        let old = Fallback::<mtaio::policy::LastGood<u8>>::last_good_within(&rt, Duration::ZERO);
-        assert_eq!(old.unwrap_err().field(), "last_good_within");
         let batcher = || {
             Batcher::builder(&rt, async |inputs: Vec<u8>| {
                 inputs.into_iter().map(Ok::<_, ()>).collect()

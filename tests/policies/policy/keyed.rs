@@ -5,7 +5,7 @@ use std::sync::Arc;
 use mtaio::Runtime;
 use mtaio::cache::TtlCache;
 use mtaio::limit::{KeyedRateLimiter, Rate};
-use mtaio::policy::{BoxPolicy, BreakerConfig, CircuitBreaker, Policy, PolicyError, Retry};
+use mtaio::policy::{BoxPolicy, CircuitBreaker, Policy, PolicyError, Retry};
 use mtaio_test::{LONG, ms, on_every_runtime};
 
 fn tenants<R: Runtime>(rt: &R, burst: u32) -> KeyedRateLimiter<String> {
@@ -14,7 +14,7 @@ fn tenants<R: Runtime>(rt: &R, burst: u32) -> KeyedRateLimiter<String> {
 
 async fn each_key_has_its_own_rate<R: Runtime>(rt: R) {
     let tenants = tenants(&rt, 1);
-    let retry = Retry::constant(ms(1)).build().unwrap();
+    let retry = Retry::constant(ms(1)).any_error().build().unwrap();
     let policy = Policy::builder(&rt).deadline(LONG).retry(retry).rate_limit_by_key(&tenants);
     let policy = policy.timeout(LONG / 2).build().unwrap();
     let start = rt.now();
@@ -26,8 +26,7 @@ async fn each_key_has_its_own_rate<R: Runtime>(rt: R) {
 
 async fn a_call_that_is_not_made_costs_no_token<R: Runtime>(rt: R) {
     let tenants = tenants(&rt, 1);
-    let breaker =
-        CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), BreakerConfig::new()).unwrap();
+    let breaker = CircuitBreaker::builder(&rt).build().unwrap();
     let policy =
         Policy::builder(&rt).rate_limit_by_key(&tenants).breaker(&breaker).build().unwrap();
     breaker.force_open();

@@ -24,7 +24,7 @@ fn history(seed: u64, is_local: bool) -> Vec<String> {
     Sim::run(seed, async |rt| {
         let policy: BoxPolicy<u32, String> = Policy::builder(&rt)
             .deadline(ms(900))
-            .retry(Retry::builder().build().unwrap())
+            .retry(Retry::builder().any_error().build().unwrap())
             .hedge(Hedge::after(ms(50)).unwrap())
             .breaker(&CircuitBreaker::builder(&rt).build().unwrap())
             .concurrency_limit(&ConcurrencyLimiter::new(&rt, 3).unwrap())
@@ -63,7 +63,8 @@ fn run_local_has_the_same_history_as_run() {
 }
 
 async fn fail_over(rt: impl Runtime) {
-    let policy = Policy::builder(&rt).retry(Retry::builder().build().unwrap()).build().unwrap();
+    let policy =
+        Policy::builder(&rt).retry(Retry::builder().any_error().build().unwrap()).build().unwrap();
     let endpoints = Endpoints::in_order(["eu", "us"]).build(&rt).unwrap();
     let tried = Rc::new(RefCell::new(Vec::new()));
 

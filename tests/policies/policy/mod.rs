@@ -12,6 +12,7 @@ mod allocations;
 mod batcher;
 mod blocking_model;
 mod breaker;
+mod classifier;
 mod composition;
 mod cost;
 mod deadline;

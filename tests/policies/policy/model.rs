@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 
 use mtaio::limit::{AcquireError, ConcurrencyLimiter, Rate, RateLimiter};
 use mtaio::policy::{
-    Attempt, BoxPolicy, BreakerConfig, CircuitBreaker, Fallback, Hedge, Policy, PolicyError, Retry,
+    Attempt, BoxPolicy, CircuitBreaker, Fallback, Hedge, Policy, PolicyError, Retry,
 };
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
@@ -28,9 +28,9 @@ struct Shared {
 
 impl Shared {
     fn new(rt: &Sim) -> Self {
-        let config = BreakerConfig::new().window(4).min_calls(3).open_for(ms(20)).probes(1);
+        let breaker = CircuitBreaker::builder(rt).window(4).min_calls(3).open_for(ms(20)).probes(1);
         Self {
-            breaker: CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(rt), config).unwrap(),
+            breaker: breaker.build().unwrap(),
             permits: ConcurrencyLimiter::new(rt, 2).unwrap().max_waiting(2),
             rate: RateLimiter::new(rt, Rate::per_second(500).unwrap(), 2).unwrap(),
         }
@@ -54,7 +54,7 @@ fn below(rt: &Sim, n: u64) -> u64 {
 
 /// A random policy with a valid order of stages.
 fn any_policy(rt: &Sim, shared: &Shared) -> (BoxPolicy<u64, u64>, Shape) {
-    let retry = || Retry::constant(ms(2)).max_attempts(ATTEMPTS).build().unwrap();
+    let retry = || Retry::constant(ms(2)).max_attempts(ATTEMPTS).any_error().build().unwrap();
     let hedge = || Hedge::after(ms(4)).unwrap().max_calls(HEDGES).unwrap();
     let Shared { breaker, permits, rate } = shared;
     let new = || Policy::builder(rt);
@@ -67,7 +67,7 @@ fn any_policy(rt: &Sim, shared: &Shared) -> (BoxPolicy<u64, u64>, Shape) {
                 .deadline(ms(40))
                 .retry(retry())
                 .hedge(hedge())
-                .breaker(breaker)
+                .breaker_with(breaker, |_: &u64| true)
                 .concurrency_limit(permits)
                 .rate_limit(rate)
                 .timeout(ms(9))
@@ -88,7 +88,7 @@ fn any_policy(rt: &Sim, shared: &Shared) -> (BoxPolicy<u64, u64>, Shape) {
                 .deadline(ms(30))
                 .retry(retry())
                 .concurrency_limit(permits)
-                .breaker(breaker)
+                .breaker_with(breaker, |_: &u64| true)
                 .build()
                 .unwrap()
                 .boxed(),
@@ -107,7 +107,7 @@ fn any_policy(rt: &Sim, shared: &Shared) -> (BoxPolicy<u64, u64>, Shape) {
         ),
         3 => (
             new()
-                .breaker(breaker)
+                .breaker_with(breaker, |_: &u64| true)
                 .timeout(ms(12))
                 .concurrency_limit(permits)
                 .timeout(ms(7))
@@ -132,7 +132,12 @@ fn any_policy(rt: &Sim, shared: &Shared) -> (BoxPolicy<u64, u64>, Shape) {
             Shape { calls: HEDGES, ..many },
         ),
         6 => (
-            new().fallback(Fallback::last_good()).breaker(breaker).build().unwrap().boxed(),
+            new()
+                .fallback(Fallback::value(0))
+                .breaker_with(breaker, |_: &u64| true)
+                .build()
+                .unwrap()
+                .boxed(),
             Shape { opens: true, falls_back: true, ..one },
         ),
         _ => (new().rate_limit(rate).build().unwrap().boxed(), Shape { limits: true, ..one }),

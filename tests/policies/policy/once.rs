@@ -7,8 +7,8 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use mtaio::limit::ConcurrencyLimiter;
 use mtaio::policy::{
-    Attempt, BreakerConfig, CircuitBreaker, Classify, GaveUp, Hedge, Policy, PolicyError,
-    PolicyEvent, Retry, RetryBuilder, Stage, Verdict,
+    Attempt, CircuitBreaker, Classify, GaveUp, Hedge, Policy, PolicyError, PolicyEvent, Retry,
+    RetryBuilder, Stage, Verdict,
 };
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_test::{LONG, ms, on_every_runtime};
@@ -39,8 +39,8 @@ async fn a_timeout_is_retried_only_if_configured<R: Runtime>(rt: R) {
     let stops = || RETRY.classify(|_: &String| Verdict::Stop);
     assert_eq!(calls_that_hang(&rt, stops().build().unwrap()).await, 1);
     assert_eq!(calls_that_hang(&rt, stops().idempotent(true).build().unwrap()).await, 3);
-    assert_eq!(calls_that_hang(&rt, RETRY.build().unwrap()).await, 3);
-    assert_eq!(calls_that_hang(&rt, RETRY.idempotent(false).build().unwrap()).await, 1);
+    assert_eq!(calls_that_hang(&rt, RETRY.any_error().build().unwrap()).await, 3);
+    assert_eq!(calls_that_hang(&rt, RETRY.idempotent(false).any_error().build().unwrap()).await, 1);
 }
 
 /// A policy with all stages that can retry or reject a call.
@@ -59,7 +59,7 @@ fn policy<R: Runtime>(
             }
             assert!(!matches!(event, PolicyEvent::Retry { .. }), "{event:?}");
         })
-        .retry(RETRY.build().unwrap())
+        .retry(RETRY.any_error().build().unwrap())
         .hedge(Hedge::after(ms(2)).unwrap().max_calls(3).unwrap())
         .breaker(breaker)
         .concurrency_limit(permits)
@@ -80,9 +80,7 @@ enum End {
 async fn the_call_is_made_once_however_it_ends<R: Runtime>(rt: R) {
     for end in [End::Late, End::Fails, End::Hangs, End::Panics] {
         for is_boxed in [false, true] {
-            let breaker =
-                CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), BreakerConfig::new())
-                    .unwrap();
+            let breaker = CircuitBreaker::builder(&rt).build().unwrap();
             let permits = ConcurrencyLimiter::new(&rt, 9).unwrap();
             let attempts = Count::default();
             let timeout = if end == End::Hangs { ms(10) } else { LONG };
@@ -124,8 +122,7 @@ async fn the_call_is_made_once_however_it_ends<R: Runtime>(rt: R) {
 }
 
 async fn a_rejection_is_not_retried<R: Runtime>(rt: R) {
-    let breaker =
-        CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), BreakerConfig::new()).unwrap();
+    let breaker = CircuitBreaker::builder(&rt).build().unwrap();
     let permits = ConcurrencyLimiter::new(&rt, 1).unwrap().max_waiting(0);
     let attempts = Count::default();
     let policy = policy(&rt, &breaker, &permits, &attempts, LONG);
@@ -141,7 +138,7 @@ async fn a_rejection_is_not_retried<R: Runtime>(rt: R) {
 
 /// If the calls of a retry are not idempotent, an inner hedge sends no second request.
 async fn a_retry_that_is_not_idempotent_is_not_hedged<R: Runtime>(rt: R) {
-    let retry = RETRY.idempotent(false).build().unwrap();
+    let retry = RETRY.idempotent(false).any_error().build().unwrap();
     let hedge = Hedge::after(ms(2)).unwrap();
     let policy = Policy::builder(&rt).retry(retry).hedge(hedge).build().unwrap();
     let (count, clock) = (Count::default(), rt.clone());
@@ -156,7 +153,7 @@ async fn a_retry_that_is_not_idempotent_is_not_hedged<R: Runtime>(rt: R) {
 async fn a_retry_and_a_hedge_alone_make_one_call_too<R: Runtime>(rt: R) {
     let count = Count::default();
     let calls = count.clone();
-    let retry = RETRY.build().unwrap();
+    let retry = RETRY.any_error().build().unwrap();
     let failed = retry.run_once(&rt, async move |_: Attempt| Err::<(), _>(calls.up())).await;
     let failed = failed.unwrap_err();
     assert_eq!((failed.attempts, failed.reason, failed.last), (1, GaveUp::Stopped, 1));

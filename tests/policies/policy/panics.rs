@@ -4,17 +4,17 @@ use std::panic::AssertUnwindSafe;
 
 use futures_util::FutureExt;
 use mtaio::limit::ConcurrencyLimiter;
-use mtaio::policy::{Attempt, BreakerConfig, BreakerState, CircuitBreaker, Policy, Retry};
+use mtaio::policy::{Attempt, BreakerState, CircuitBreaker, Policy, Retry};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_test::{LONG, ms, on_every_runtime};
 
 async fn a_panic_is_a_failure_and_returns_its_permit<R: Runtime>(rt: R) {
-    let config = BreakerConfig::new().window(2).min_calls(2).open_for(LONG);
-    let breaker = CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), config).unwrap();
+    let breaker =
+        CircuitBreaker::builder(&rt).window(2).min_calls(2).open_for(LONG).build().unwrap();
     let permits = ConcurrencyLimiter::new(&rt, 1).unwrap();
     let policy = Policy::builder(&rt)
         .deadline(LONG)
-        .retry(Retry::constant(ms(1)).build().unwrap())
+        .retry(Retry::constant(ms(1)).any_error().build().unwrap())
         .breaker(&breaker)
         .concurrency_limit(&permits)
         .timeout(LONG)

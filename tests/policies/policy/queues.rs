@@ -8,8 +8,8 @@ use std::time::Duration;
 use futures_util::future::join;
 use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter};
 use mtaio::policy::{
-    Always, Attempt, BoxPolicy, BreakerConfig, BreakerSettings, BreakerState, CircuitBreaker,
-    Hedge, Policy, PolicyError, PolicyEvent, PolicySettings, Retry, RetrySettings, Verdict,
+    Always, Attempt, BoxPolicy, BreakerSettings, BreakerState, CircuitBreaker, Hedge, Policy,
+    PolicyError, PolicyEvent, PolicySettings, Retry, RetrySettings, Verdict,
 };
 use mtaio::time::{Deadline, timeout};
 use mtaio::{Runtime, RuntimeExt};
@@ -25,8 +25,7 @@ fn one_per<R: Runtime>(rt: &R, period: Duration) -> RateLimiter {
 
 /// A breaker that opens after two bad calls, of which slow ones take 20 ms.
 fn strict<R: Runtime>(rt: &R) -> CircuitBreaker {
-    let config = BreakerConfig::new().window(2).min_calls(2).slow_calls(ms(20), 1.0);
-    CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(rt), config).unwrap()
+    CircuitBreaker::builder(rt).window(2).min_calls(2).slow_calls(ms(20), 1.0).build().unwrap()
 }
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -75,7 +74,7 @@ fn a_limiter_outside_the_timeout_takes_no_time_from_the_attempt() {
         // Its place in the order is checked.
         let refused =
             Policy::builder(&rt).settings_with(&PolicySettings::default(), Always, |attempt| {
-                attempt.retry(Retry::builder().build().unwrap())
+                attempt.retry(Retry::builder().any_error().build().unwrap())
             });
         let refused = refused.unwrap().build().unwrap_err().to_string();
         assert!(refused.starts_with("invalid `retry`: inside another `retry`"), "{refused}");
@@ -178,7 +177,8 @@ async fn a_wait_inside_the_called_function_counts_as_call_time<R: Runtime>(rt: R
     let (rate, breaker) = (one_per(&rt, LONG), strict(&rt));
     rate.try_acquire().unwrap();
     let inner = Policy::builder(&rt).rate_limit(&rate).build().unwrap();
-    let outer = Policy::builder(&rt).breaker(&breaker).timeout(ms(5)).build().unwrap();
+    let outer = Policy::builder(&rt).breaker_with(&breaker, |_| true).timeout(ms(5));
+    let outer = outer.build().unwrap();
     for _ in 0..2 {
         let late = outer.run(async |_| inner.run(async |_| Ok::<_, String>(())).await).await;
         assert!(matches!(late, Err(PolicyError::Elapsed(_))), "{late:?}");
@@ -188,7 +188,7 @@ async fn a_wait_inside_the_called_function_counts_as_call_time<R: Runtime>(rt: R
 
 async fn callers_with_different_deadlines_get_what_they_have_time_for<R: Runtime>(rt: R) {
     let (permits, breaker) = (ConcurrencyLimiter::new(&rt, 1).unwrap(), strict(&rt));
-    let retry = Retry::constant(ms(1)).build().unwrap();
+    let retry = Retry::constant(ms(1)).any_error().build().unwrap();
     let policy = Policy::builder(&rt).retry(retry).breaker(&breaker).concurrency_limit(&permits);
     let policy = policy.timeout(LONG).build().unwrap();
     let held = permits.try_acquire().unwrap();

@@ -6,9 +6,7 @@ use std::fmt;
 use mtaio::Runtime;
 use mtaio::limit::ConcurrencyLimiter;
 use mtaio::monitor::{PolicyCounts, Registry};
-use mtaio::policy::{
-    Attempt, BreakerConfig, CircuitBreaker, GaveUp, Policy, PolicyError, PolicyEvent, Retry,
-};
+use mtaio::policy::{Attempt, CircuitBreaker, GaveUp, Policy, PolicyError, PolicyEvent, Retry};
 use mtaio_test::{LONG, lets_others_run, ms, on_every_runtime};
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -35,13 +33,12 @@ fn exhausted<E>(error: &PolicyError<E>) -> GaveUp {
 }
 
 async fn the_last_failure_is_the_source<R: Runtime>(rt: R) {
-    let config = BreakerConfig::new().window(2).open_for(LONG);
-    let breaker = CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), config).unwrap();
+    let breaker = CircuitBreaker::builder(&rt).window(2).open_for(LONG).build().unwrap();
     let counts = PolicyCounts::new();
     let registry = Registry::new();
     let watched = counts.clone();
     registry.watch("calls", move || watched.clone()).unwrap();
-    let retry = Retry::constant(ms(1)).max_attempts(5).build().unwrap();
+    let retry = Retry::constant(ms(1)).max_attempts(5).any_error().build().unwrap();
     let policy =
         Policy::builder(&rt).listener(counts).retry(retry).breaker(&breaker).build().unwrap();
 
@@ -76,7 +73,7 @@ async fn a_limiters_rejection_keeps_the_last_failure_too<R: Runtime>(rt: R) {
             std::mem::forget(others.try_acquire().unwrap());
         }
     };
-    let retry = Retry::constant(ms(1)).max_attempts(2).listener(taker).build().unwrap();
+    let retry = Retry::constant(ms(1)).max_attempts(2).listener(taker).any_error().build().unwrap();
     let policy = Policy::builder(&rt).retry(retry).concurrency_limit(&permits).build().unwrap();
     let error = policy.run(async |_| Err::<(), _>(Status(500))).await.unwrap_err();
     assert!(matches!(error.last(), PolicyError::Limited(_)), "{error}");
@@ -87,7 +84,7 @@ async fn a_limiters_rejection_keeps_the_last_failure_too<R: Runtime>(rt: R) {
 
 /// An attempt that timed out has no error of the call. An older one is not its reason.
 async fn a_timeout_does_not_report_an_earlier_failure_as_its_cause<R: Runtime>(rt: R) {
-    let retry = Retry::constant(ms(1)).max_attempts(2).build().unwrap();
+    let retry = Retry::constant(ms(1)).max_attempts(2).any_error().build().unwrap();
     let policy = Policy::builder(&rt).retry(retry).timeout(ms(20)).build().unwrap();
     let error = policy.run(async |attempt: Attempt| match attempt.number() {
         1 => Err::<(), _>(Status(500)),
@@ -99,8 +96,7 @@ async fn a_timeout_does_not_report_an_earlier_failure_as_its_cause<R: Runtime>(r
 }
 
 async fn a_loop_of_calls_yields<R: Runtime>(rt: R) {
-    let breaker =
-        CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), BreakerConfig::new()).unwrap();
+    let breaker = CircuitBreaker::builder(&rt).build().unwrap();
     breaker.force_open();
     let calls = async { while breaker.run(async { Ok::<_, ()>(()) }).await.is_err() {} };
     lets_others_run(&rt, calls).await;

@@ -8,7 +8,7 @@ use mtaio::limit::{
     AcquireError, ConcurrencyLimiter, KeyedRateLimiter, Limiter, Outcome, Rate, RateLimiter,
     TryAcquireError, WeightError,
 };
-use mtaio::policy::{Attempt, BreakerConfig, CircuitBreaker, Limit, Policy, Retry};
+use mtaio::policy::{Attempt, CircuitBreaker, Limit, Policy, Retry};
 use mtaio::time::Deadline;
 use mtaio_sim::Sim;
 use mtaio_test::{LONG, ms};
@@ -78,7 +78,7 @@ fn a_limiter_receives_the_outcome_of_each_attempt() {
             503 => Outcome::Overload,
             _ => Outcome::Ignore,
         });
-        let retry = Retry::constant(ms(1)).max_attempts(4).build().unwrap();
+        let retry = Retry::constant(ms(1)).max_attempts(4).any_error().build().unwrap();
         let policy = Policy::builder(&rt).retry(retry).limit(limit).timeout(ms(5)).build().unwrap();
         let answer = policy.run(async |attempt: Attempt| match attempt.number() {
             1 => Err(503),
@@ -189,7 +189,7 @@ fn an_admission_is_refunded_only_if_no_attempt_was_made() {
     Sim::run(0, async |rt| {
         let (told, daily) = (Told::default(), Rate::per_day(1).unwrap());
         let tenants = KeyedRateLimiter::<String>::new(&rt, daily, 1).unwrap();
-        let retry = Retry::constant(ms(1)).max_attempts(3).build().unwrap();
+        let retry = Retry::constant(ms(1)).max_attempts(3).any_error().build().unwrap();
         let policy = Policy::builder(&rt)
             .concurrency_limit(&told)
             .rate_limit_by_key(&tenants)
@@ -224,9 +224,7 @@ fn an_admission_is_refunded_only_if_no_attempt_was_made() {
 fn a_callers_own_deadline_is_not_a_failure_of_the_service() {
     Sim::run(0, async |rt| {
         let told = Told::default();
-        let breaker =
-            CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), BreakerConfig::new())
-                .unwrap();
+        let breaker = CircuitBreaker::builder(&rt).build().unwrap();
         let policy = Policy::builder(&rt)
             .breaker(&breaker)
             .concurrency_limit(&told)

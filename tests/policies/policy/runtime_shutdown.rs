@@ -9,7 +9,7 @@ use mtaio_test::{Host, LONG, Sim, SmolOwn, TokioCurrentThread, block_on, ms, wat
 
 fn a_pause_ends<H: Host>(name: &'static str) {
     let policy: BoxPolicy<(), &str> = H::run(async |rt| {
-        let retry = Retry::constant(ms(1)).build().unwrap();
+        let retry = Retry::constant(ms(1)).any_error().build().unwrap();
         Policy::builder(&rt).retry(retry).timeout(LONG).build().unwrap().boxed()
     });
     let error = watched(name, move || block_on(policy.run(async |_| Err("down")))).unwrap_err();

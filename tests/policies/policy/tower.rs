@@ -6,8 +6,8 @@ use std::task::{Context, Poll};
 
 use mtaio::limit::{ConcurrencyLimiter, KeyedRateLimiter, OwnedPermit, Rate};
 use mtaio::policy::{
-    Always, BreakerConfig, BreakerState, CircuitBreaker, Fallback, Hedge, Limit, Policy,
-    PolicyError, PolicySettings, Retry, tower,
+    Always, BreakerState, CircuitBreaker, Fallback, Hedge, Limit, Policy, PolicyError,
+    PolicySettings, Retry, tower,
 };
 use mtaio::settings::ServiceSettings;
 use mtaio::time::Deadline;
@@ -109,7 +109,7 @@ fn request(value: u32) -> Request {
 }
 
 async fn each_attempt_waits_for_the_service_to_be_ready<R: Runtime>(rt: R) {
-    let retry = Retry::constant(ms(1)).max_attempts(3).build().unwrap();
+    let retry = Retry::constant(ms(1)).max_attempts(3).any_error().build().unwrap();
     let policy = Policy::builder(&rt).retry(retry).timeout(LONG).build().unwrap();
     let inner = Strict::new(&rt);
     let (calls, ready) = (inner.calls.clone(), inner.ready.clone());
@@ -125,8 +125,7 @@ async fn each_attempt_waits_for_the_service_to_be_ready<R: Runtime>(rt: R) {
 }
 
 async fn a_request_without_clone_works_without_retries<R: Runtime>(rt: R) {
-    let breaker =
-        CircuitBreaker::with_runtime(&DynRuntime::new(&rt), BreakerConfig::new()).unwrap();
+    let breaker = CircuitBreaker::builder(&rt).build().unwrap();
     let permits = ConcurrencyLimiter::new(&rt, 1).unwrap();
     let policy = Policy::builder(&rt)
         .breaker(&breaker)
@@ -165,12 +164,12 @@ async fn parts_are_layers<R: Runtime>(rt: R) {
     let mut service = tower::deadline(&rt, LONG).unwrap().layer(Strict::new(&rt));
     assert_eq!(ask(&mut service, request(77)).await, Ok(77));
 
-    let retry = Retry::constant(ms(1)).build().unwrap();
+    let retry = Retry::constant(ms(1)).any_error().build().unwrap();
     let mut service = tower::retry(&rt, retry).layer(Strict::new(&rt));
     assert_eq!(ask(&mut service, Request { failures: 1, ..request(2) }).await, Ok(2));
 
-    let config = BreakerConfig::new().window(1).min_calls(1).open_for(LONG);
-    let breaker = CircuitBreaker::with_runtime(&DynRuntime::new(&rt), config).unwrap();
+    let breaker =
+        CircuitBreaker::builder(&rt).window(1).min_calls(1).open_for(LONG).build().unwrap();
     let inner = Strict::new(&rt);
     let calls = inner.calls.clone();
     let mut service = tower::breaker(&breaker).layer(inner);
@@ -196,8 +195,7 @@ async fn parts_are_layers<R: Runtime>(rt: R) {
 }
 
 async fn a_loop_over_a_single_stage_yields<R: Runtime>(rt: R) {
-    let breaker =
-        CircuitBreaker::with_runtime(&DynRuntime::new(&rt), BreakerConfig::new()).unwrap();
+    let breaker = CircuitBreaker::builder(&rt).build().unwrap();
     breaker.force_open();
     let mut service = tower::breaker(&breaker).layer(Strict::new(&rt));
     // The inner service is not called, so it need not be ready.
@@ -220,7 +218,7 @@ async fn each_key_of_a_request_has_its_own_rate<R: Runtime>(rt: R) {
 /// Neither a timeout, an error nor a hedge sends it again.
 async fn a_request_that_is_not_idempotent_is_sent_once<R: Runtime>(rt: R) {
     let is_idempotent = |request: &Request| request.value == 1;
-    let retry = Retry::constant(ms(1)).max_attempts(3).build().unwrap();
+    let retry = Retry::constant(ms(1)).max_attempts(3).any_error().build().unwrap();
     let retry = Policy::builder(&rt).retry(retry).timeout(ms(5)).build().unwrap();
     let retry = retry.layer().idempotent_if(is_idempotent);
     for (value, sent) in [(1, 3), (2, 1)] {
@@ -287,7 +285,7 @@ async fn a_request_that_waits_for_a_limiter_holds_no_ready_service<R: Runtime>(r
     let pools = [place(), place(), place()].map(|place| Pool { place, taken: None });
     let permits = ConcurrencyLimiter::new(&rt, 1).unwrap();
     let once = Policy::builder(&rt).concurrency_limit(&permits).build().unwrap().layer();
-    let retry = Retry::constant(ms(1)).build().unwrap();
+    let retry = Retry::constant(ms(1)).any_error().build().unwrap();
     let again =
         Policy::builder(&rt).retry(retry).concurrency_limit(&permits).build().unwrap().layer();
     let rates = KeyedRateLimiter::<u32>::new(&rt, Rate::per_second(2).unwrap(), 1).unwrap();

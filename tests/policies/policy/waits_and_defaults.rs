@@ -4,8 +4,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use mtaio::policy::{
-    Attempt, BreakerConfig, BreakerState, CircuitBreaker, GaveUp, Policy, PolicyError, PolicyEvent,
-    Retry,
+    Attempt, BreakerState, CircuitBreaker, GaveUp, Policy, PolicyError, PolicyEvent, Retry,
 };
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
@@ -15,13 +14,13 @@ use crate::policy::Count;
 
 /// A breaker that opens after one failure.
 fn breaker<R: Runtime>(rt: &R, open_for: Duration) -> CircuitBreaker {
-    let config = BreakerConfig::new().window(1).open_for(open_for).probes(1);
-    CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(rt), config).unwrap()
+    CircuitBreaker::builder(rt).window(1).open_for(open_for).probes(1).build().unwrap()
 }
 
 async fn work_that_can_wait_outlasts_an_open_breaker<R: Runtime>(rt: R) {
     let breaker = breaker(&rt, ms(20));
-    let retry = Retry::constant(ms(1)).max_attempts(3).wait_for_breaker().build().unwrap();
+    let retry =
+        Retry::constant(ms(1)).max_attempts(3).wait_for_breaker().any_error().build().unwrap();
     let patient = Policy::builder(&rt).retry(retry).breaker(&breaker).build().unwrap();
     let hasty = Policy::builder(&rt).breaker(&breaker).build().unwrap();
     // Each failure opens the breaker, and the waits in between don't count as attempts.
@@ -35,16 +34,17 @@ async fn work_that_can_wait_outlasts_an_open_breaker<R: Runtime>(rt: R) {
     assert_eq!(hasty.run(async |_| Err::<(), _>("down")).await, Err(PolicyError::Failed("down")));
     let count = Count::default();
     let calls = count.clone();
-    assert_eq!(
-        patient.run_once(async move |_| Err::<(), _>(calls.up())).await,
-        Err(PolicyError::Failed(1))
-    );
+    let fail = async move |_| {
+        calls.up();
+        Err::<(), _>("still down")
+    };
+    assert_eq!(patient.run_once(fail).await, Err(PolicyError::Failed("still down")));
     assert_eq!(count.get(), 1);
 }
 
 async fn a_wait_for_the_breaker_ends_at_the_deadline_and_if_it_is_forced_open<R: Runtime>(rt: R) {
     let breaker = breaker(&rt, LONG);
-    let retry = Retry::constant(ms(1)).wait_for_breaker().build().unwrap();
+    let retry = Retry::constant(ms(1)).wait_for_breaker().any_error().build().unwrap();
     let policy =
         Policy::builder(&rt).deadline(ms(100)).retry(retry).breaker(&breaker).build().unwrap();
     breaker.try_begin().unwrap().failure();
@@ -52,7 +52,7 @@ async fn a_wait_for_the_breaker_ends_at_the_deadline_and_if_it_is_forced_open<R:
     assert!(matches!(late, Err(PolicyError::Open(_))), "{late:?}");
 
     breaker.force_open();
-    let retry = Retry::constant(ms(1)).wait_for_breaker().build().unwrap();
+    let retry = Retry::constant(ms(1)).wait_for_breaker().any_error().build().unwrap();
     let policy = Policy::builder(&rt).retry(retry).breaker(&breaker).build().unwrap();
     let forced = policy.run(async |_| Ok::<_, String>(())).await;
     assert!(matches!(forced, Err(PolicyError::Open(open)) if open.is_forced()), "{forced:?}");
@@ -61,7 +61,8 @@ async fn a_wait_for_the_breaker_ends_at_the_deadline_and_if_it_is_forced_open<R:
 /// Many callers wait for one breaker. Its probes decide, and the others follow.
 async fn all_that_wait_are_served_after_the_outage<R: Runtime>(rt: R) {
     let breaker = breaker(&rt, ms(20));
-    let retry = Retry::constant(ms(1)).unlimited_attempts().wait_for_breaker().build().unwrap();
+    let retry =
+        Retry::constant(ms(1)).unlimited_attempts().wait_for_breaker().any_error().build().unwrap();
     let policy = Policy::builder(&rt).retry(retry).breaker(&breaker).build().unwrap();
     let back = rt.now() + ms(50);
     let callers: Vec<_> = (0..10)
@@ -93,7 +94,7 @@ in_virtual_time!(
 fn a_last_attempt_uses_the_time_before_the_deadline() {
     Sim::run(0, |rt| async move {
         let begins = Arc::new(Mutex::new(Vec::new()));
-        let retry = Retry::constant(ms(70)).unlimited_attempts();
+        let retry = Retry::constant(ms(70)).unlimited_attempts().any_error();
         for (retry, expected) in [
             (retry.clone(), vec![0, 70, 140]),
             (retry.clone().last_attempt(ms(15)), vec![0, 70, 140, 185]),
@@ -112,10 +113,11 @@ fn a_last_attempt_uses_the_time_before_the_deadline() {
             assert_eq!(std::mem::take(&mut *begins.lock().unwrap()), expected);
         }
         // Without a deadline there is nothing to hurry for.
-        let retry = Retry::constant(ms(70)).last_attempt(ms(15)).build().unwrap();
+        let retry = Retry::constant(ms(70)).last_attempt(ms(15)).any_error().build().unwrap();
         let error = retry.run(&rt, async |_: Attempt| Err::<(), _>("busy")).await.unwrap_err();
         assert_eq!((error.attempts, error.reason), (3, GaveUp::Attempts));
-        let refused = Retry::builder().last_attempt(Duration::ZERO).build().unwrap_err();
+        let refused =
+            Retry::builder().last_attempt(Duration::ZERO).any_error().build().unwrap_err();
         assert_eq!(refused.field(), "last_attempt");
     });
 }
@@ -125,11 +127,12 @@ fn the_short_constructors_have_the_defaults_of_settings() {
     Sim::run(0, |rt| async move {
         let pauses = Arc::new(Mutex::new(Vec::new()));
         let log = Arc::clone(&pauses);
-        let retry = Retry::builder().max_attempts(200).listener(move |event: &PolicyEvent| {
-            if let PolicyEvent::Retry { delay, .. } = event {
-                log.lock().unwrap().push(*delay);
-            }
-        });
+        let retry =
+            Retry::builder().max_attempts(200).any_error().listener(move |event: &PolicyEvent| {
+                if let PolicyEvent::Retry { delay, .. } = event {
+                    log.lock().unwrap().push(*delay);
+                }
+            });
         let retry = retry.build().unwrap();
         assert!(retry.run(&rt, async |_: Attempt| Err::<(), _>("busy")).await.is_err());
         let pauses = std::mem::take(&mut *pauses.lock().unwrap());
@@ -138,8 +141,12 @@ fn the_short_constructors_have_the_defaults_of_settings() {
         assert!((ms(9_000)..=ms(10_000)).contains(longest), "{longest:?}");
         assert!(pauses.iter().min().unwrap() < &ms(1_000), "the default should be full jitter");
 
-        let error =
-            Retry::builder().build().unwrap().run(&rt, async |_: Attempt| Err::<(), _>(1)).await;
+        let error = Retry::builder()
+            .any_error()
+            .build()
+            .unwrap()
+            .run(&rt, async |_: Attempt| Err::<(), _>(1))
+            .await;
         assert_eq!(error.unwrap_err().attempts, 3);
 
         let breaker = CircuitBreaker::builder(&rt).window(1).build().unwrap();

@@ -6,9 +6,7 @@ use std::time::Duration;
 
 use mtaio::executor::{GatherError, RunError};
 use mtaio::limit::{AcquireError, TryAcquireError, WeightError};
-use mtaio::policy::{
-    Attempt, BreakerConfig, BreakerError, CircuitBreaker, GaveUp, Open, Policy, Retry,
-};
+use mtaio::policy::{Attempt, BreakerError, CircuitBreaker, GaveUp, Open, Policy, Retry};
 use mtaio::queue::{Closed, PutError, Queue, TaskDoneError, TryGetError};
 use mtaio::scope::{AsyncClose, CloseErrors, ScopeError};
 use mtaio::time::{Deadline, Elapsed, sleep, timeout};
@@ -26,9 +24,7 @@ async fn too_slow<R: Runtime>(rt: &R) -> Elapsed {
 }
 
 fn open<R: Runtime>(rt: &R) -> Open {
-    let breaker =
-        CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(rt), BreakerConfig::new().window(1))
-            .expect("valid settings");
+    let breaker = CircuitBreaker::builder(rt).window(1).build().expect("valid settings");
     breaker.try_begin().expect("should be admitted").failure();
     breaker.try_begin().map(drop).expect_err("the breaker should be open")
 }
@@ -156,13 +152,11 @@ fn each_error_has_the_same_verdict_bare_and_wrapped() {
         says(open, true);
         says(BreakerError::<Elapsed>::Open(open), true);
         says(BreakerError::Failed(inherited), false);
-        let forced =
-            CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), BreakerConfig::new())
-                .unwrap();
+        let forced = CircuitBreaker::builder(&rt).build().unwrap();
         forced.force_open();
         says(forced.try_begin().map(drop).expect_err("the breaker should be open"), false);
 
-        let once = Retry::constant(ms(1)).max_attempts(1).build().unwrap();
+        let once = Retry::constant(ms(1)).max_attempts(1).any_error().build().unwrap();
         let given_up = |error: Elapsed| once.run(&rt, async move |_: Attempt| Err::<(), _>(error));
         says(given_up(elapsed).await.unwrap_err(), true);
         says(given_up(inherited).await.unwrap_err(), false);
@@ -256,7 +250,7 @@ impl Retryable for Busy {
 #[test]
 fn a_wrapped_error_still_says_that_the_service_is_healthy() {
     Sim::run(0, |rt| async move {
-        let retry = Retry::constant(ms(1)).max_attempts(2).build().unwrap();
+        let retry = Retry::constant(ms(1)).max_attempts(2).any_error().build().unwrap();
         let error = retry.run(&rt, async |_: Attempt| Err::<(), _>(Busy)).await;
         assert!(!error.unwrap_err().is_outage());
         let policy = Policy::builder(&rt).retry(retry).build().unwrap();

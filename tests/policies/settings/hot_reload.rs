@@ -98,11 +98,11 @@ impl Parts {
         let policy = Policy::builder(rt).settings(&any_policy(rt), Always).unwrap();
         Self {
             policy: policy.build().unwrap().boxed(),
-            breaker: CircuitBreaker::with_runtime(
-                &mtaio::DynRuntime::new(rt),
-                (&any_breaker(rt)).into(),
-            )
-            .unwrap(),
+            breaker: {
+                let breaker = CircuitBreaker::builder(rt).build().unwrap();
+                breaker.apply(&any_breaker(rt)).unwrap();
+                breaker
+            },
             permits: ConcurrencySettings { limit: 2, ..Default::default() }.build(rt).unwrap(),
             rate: any_rate(rt).build(rt).unwrap(),
             window: any_window(rt).build(rt).unwrap(),

@@ -80,7 +80,7 @@ async fn the_breaker_shows_its_state<R: Runtime>(rt: R) {
 
     policy.apply(&PolicySettings { breaker: None, ..settings }).unwrap();
     assert_eq!(policy.breaker_stats(), None);
-    let retry = Retry::constant(ms(1)).build().unwrap();
+    let retry = Retry::constant(ms(1)).any_error().build().unwrap();
     assert_eq!(Policy::builder(&rt).retry(retry).build().unwrap().breaker_stats(), None);
 }
 

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 use mtaio::event::{EventEmitter, Failure, RecursionError};
-use mtaio::policy::{BreakerConfig, CircuitBreaker, Policy, Retry};
+use mtaio::policy::{CircuitBreaker, Policy, Retry};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_test::{LONG, on_every_runtime};
 
@@ -83,9 +83,8 @@ async fn a_ring_through_views_pipes_and_waits_ends_too<R: Runtime>(rt: R) {
 async fn a_ring_with_a_policy_in_each_handler_leaves_room_on_the_stack<R: Runtime>(rt: R) {
     let journal = Journal::default();
     let emitter = noting(&journal);
-    let retry = Retry::constant(Duration::from_millis(1)).build().unwrap();
-    let breaker =
-        CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), BreakerConfig::new()).unwrap();
+    let retry = Retry::constant(Duration::from_millis(1)).any_error().build().unwrap();
+    let breaker = CircuitBreaker::builder(&rt).build().unwrap();
     let policy = Policy::builder(&rt).retry(retry).breaker(&breaker).timeout(LONG);
     let policy = policy.build().unwrap();
     let deepest = Arc::new(AtomicUsize::new(usize::MAX));

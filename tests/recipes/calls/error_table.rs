@@ -66,10 +66,6 @@ impl Retryable for ApiError {
     fn is_retryable(&self) -> bool {
         matches!(self, Self::Unavailable)
     }
-
-    fn is_outage(&self) -> bool {
-        matches!(self, Self::Unavailable)
-    }
 }
 
 impl Marked for ApiError {
@@ -96,12 +92,13 @@ fn is_permanent(error: &io::Error) -> bool {
     error.kind() == ErrorKind::NotFound
 }
 
-/// A function that builds a policy of a retry, with these calls on its builder, and a timeout.
+/// A function that builds a policy of a retry, with this classifier, a breaker and a timeout.
 macro_rules! retry {
-    ($error:ty $(, $method:ident($($argument:expr)?))?) => {
+    ($error:ty, $method:ident($($argument:expr)?)) => {
         &|| {
-            let retry = Retry::builder()$(.$method($($argument)?))?.build().unwrap();
-            let builder = Policy::builder(&rt()).retry(retry).timeout(SECOND);
+            let retry = Retry::builder().$method($($argument)?).build().unwrap();
+            let breaker = CircuitBreaker::builder(&rt()).build().unwrap();
+            let builder = Policy::builder(&rt()).retry(retry).breaker(&breaker).timeout(SECOND);
             builder.build().unwrap().into_dyn::<$error>()
         }
     };
@@ -138,25 +135,38 @@ async fn a_whole_policy_neither_retries_nor_counts_a_permanent_error() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_retry_stops_at_a_permanent_error_only_with_a_classifier() {
+async fn a_retry_and_its_breaker_follow_the_classifier() {
     assert_row(
-        "a retry",
-        ["`unless_permanent()`", "`only_retryable()`", "`give_up_if(is_permanent)`", "retries"],
+        "a retry, and the breaker and [`Endpoints`][Failover] of its policy",
+        [
+            "`unless_permanent()`",
+            "`only_retryable()`",
+            "`give_up_if(is_permanent)`",
+            "`any_error()`",
+        ],
     );
 
-    assert_eq!(retried(retry!(anyhow::Error, unless_permanent())).await, NOT_PERMANENT);
-    assert_eq!(retried(retry!(eyre::Report, unless_permanent())).await, NOT_PERMANENT);
-    assert_eq!(retried(retry!(BoxError, unless_permanent())).await, NOT_PERMANENT);
-    assert_eq!(retried(retry!(ApiError, only_retryable())).await, NOT_PERMANENT);
-    assert_eq!(retried(retry!(io::Error, give_up_if(is_permanent))).await, NOT_PERMANENT);
-    assert_eq!(retried(retry!(anyhow::Error)).await, ALL);
+    macro_rules! check {
+        ($policy:expr, $expected:expr) => {
+            assert_eq!(retried($policy).await, $expected);
+            assert_eq!(opening_the_breaker($policy).await, $expected);
+            assert_eq!(ejecting($policy).await, $expected);
+        };
+    }
+
+    check!(retry!(anyhow::Error, unless_permanent()), NOT_PERMANENT);
+    check!(retry!(eyre::Report, unless_permanent()), NOT_PERMANENT);
+    check!(retry!(BoxError, unless_permanent()), NOT_PERMANENT);
+    check!(retry!(ApiError, only_retryable()), NOT_PERMANENT);
+    check!(retry!(io::Error, give_up_if(is_permanent)), NOT_PERMANENT);
+    check!(retry!(anyhow::Error, any_error()), ALL);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_breaker_ignores_a_permanent_error_only_with_a_predicate() {
+async fn a_breaker_without_a_retry_ignores_a_permanent_error() {
     assert_row(
-        "a breaker, in `run_with` or `breaker_with`",
-        ["!GiveUp::is_in(e.as_ref())", "`Retryable::is_outage`", "!is_permanent(e)", "opens it"],
+        "a breaker without a retry",
+        ["nothing more", "`Retryable::is_outage`", "!is_permanent(e)", "true"],
     );
     macro_rules! check {
         ($error:ty, $method:ident($($predicate:expr)?), $expected:expr) => {
@@ -168,37 +178,20 @@ async fn a_breaker_ignores_a_permanent_error_only_with_a_predicate() {
             assert_eq!(opening_the_breaker(&policy).await, $expected);
         };
     }
-    macro_rules! check_boxed {
-        ($error:ty) => {
-            check!($error, breaker_with(|e: &$error| !GiveUp::is_in(e.as_ref())), NOT_PERMANENT);
-        };
-    }
 
-    check_boxed!(anyhow::Error);
-    check_boxed!(eyre::Report);
-    check_boxed!(BoxError);
+    check!(anyhow::Error, breaker(), NOT_PERMANENT);
+    check!(eyre::Report, breaker(), NOT_PERMANENT);
+    check!(BoxError, breaker(), NOT_PERMANENT);
     check!(ApiError, breaker_with(Retryable::is_outage), NOT_PERMANENT);
     check!(io::Error, breaker_with(|e: &io::Error| !is_permanent(e)), NOT_PERMANENT);
-    check!(anyhow::Error, breaker(), ALL);
-}
-
-#[tokio::test(start_paused = true)]
-async fn endpoints_fail_over_and_are_ejected_as_their_retry_decides() {
-    assert_row("[`Endpoints`][Failover]", ["retry decides", "the same", "the same", "every error"]);
-
-    assert_eq!(ejecting(retry!(anyhow::Error, unless_permanent())).await, NOT_PERMANENT);
-    assert_eq!(ejecting(retry!(eyre::Report, unless_permanent())).await, NOT_PERMANENT);
-    assert_eq!(ejecting(retry!(BoxError, unless_permanent())).await, NOT_PERMANENT);
-    assert_eq!(ejecting(retry!(ApiError, only_retryable())).await, NOT_PERMANENT);
-    assert_eq!(ejecting(retry!(io::Error, give_up_if(is_permanent))).await, NOT_PERMANENT);
-    assert_eq!(ejecting(retry!(anyhow::Error)).await, ALL);
+    check!(anyhow::Error, breaker_with(|_| true), ALL);
 }
 
 #[test]
 fn a_job_is_retried_unless_its_error_is_a_give_up() {
     assert_row(
         "a [job][Job features#failures]",
-        ["nothing more", "wrap it in `GiveUp`", "wrap it in `GiveUp`", "it is retried"],
+        ["nothing more", "wrap it in `GiveUp`", "wrap it in `GiveUp`", "don't wrap it"],
     );
 
     assert_eq!(attempts_of_a_job(anyhow::Error::permanent), 1);

@@ -21,11 +21,11 @@ async fn an_attempt_that_hangs_is_retried() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_call_that_always_hangs_fails_after_four_timeouts() {
+async fn a_call_that_always_hangs_fails_after_three_timeouts() {
     SUPPLIER.start_incident(Fault::Hang);
     let (result, took) = timed(main()).await;
     assert!(is_timed_out(result.unwrap_err().as_ref()));
-    assert!((20 * SECOND..21 * SECOND).contains(&took));
+    assert!((15 * SECOND..16 * SECOND).contains(&took));
 }
 
 #[tokio::test(start_paused = true)]

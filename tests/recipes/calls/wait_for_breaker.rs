@@ -43,7 +43,7 @@ async fn every_webhook_is_delivered_after_each_outage() {
 #[tokio::test(start_paused = true)]
 async fn a_permanent_error_is_not_retried() {
     RECEIVER.start_incident(Fault::Reject);
-    assert!(finish(main()).await.unwrap_err().is::<GiveUp>());
+    assert!(finish(main()).await.unwrap_err().is::<mtaio::GiveUp>());
     assert_eq!(RECEIVER.called(), [7]);
 }
 

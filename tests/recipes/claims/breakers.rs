@@ -22,19 +22,18 @@ fn rejections_of_a_limiter_open_the_breaker_only_inside_the_call() {
 }
 
 #[test]
-fn a_give_up_is_a_failure_unless_the_predicate_says_otherwise() {
+fn a_give_up_is_no_failure_unless_the_predicate_says_otherwise() {
     Sim::run(0, async |rt| {
         let not_found = async || Err::<(), anyhow::Error>(GiveUp::new("404").into());
-        let is_failure = |error: &anyhow::Error| !GiveUp::is_in(error.as_ref());
         let plain = CircuitBreaker::builder(&rt).build().unwrap();
-        let selective = CircuitBreaker::builder(&rt).build().unwrap();
+        let strict = CircuitBreaker::builder(&rt).build().unwrap();
 
         for _ in 0..10 {
             plain.run(not_found()).await.unwrap_err();
-            selective.run_with(not_found(), is_failure).await.unwrap_err();
+            strict.run_with(not_found(), |_| true).await.unwrap_err();
         }
-        assert_eq!(plain.stats().opened, 1);
-        assert_eq!(selective.stats().opened, 0);
+        assert_eq!(plain.stats().opened, 0);
+        assert_eq!(strict.stats().opened, 1);
     });
 }
 

@@ -17,7 +17,11 @@ fn classifying_policy(rt: &Sim) -> DynPolicy<anyhow::Error> {
 #[test]
 fn a_permanent_error_spares_the_endpoint_only_if_the_retry_has_a_classifier() {
     Sim::run(0, async |rt| {
-        let plain = Policy::builder(&rt).retry(Retry::default()).build().unwrap().into_dyn();
+        let plain = Policy::builder(&rt)
+            .retry(Retry::builder().any_error().build().unwrap())
+            .build()
+            .unwrap()
+            .into_dyn();
         for (policy, has_classifier) in [(classifying_policy(&rt), true), (plain, false)] {
             let regions = Endpoints::in_order(["eu", "us"]).build(&rt).unwrap();
             for _ in 0..5 {

@@ -4,7 +4,7 @@ use std::future::pending;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use mtaio::RuntimeExt;
-use mtaio::policy::{Policy, Retry, RetryBudget, Verdict};
+use mtaio::policy::{Always, Policy, Retry, RetryBudget, Verdict};
 use mtaio::time::timeout;
 use mtaio_sim::Sim;
 
@@ -12,7 +12,7 @@ use crate::support::{MINUTE, SECOND};
 
 #[test]
 fn max_time_alone_does_not_lift_the_limit_of_three_attempts() {
-    let builder = || Retry::constant(SECOND).max_time(MINUTE);
+    let builder = || Retry::constant(SECOND).max_time(MINUTE).any_error();
     assert_eq!(attempts(&builder().build().unwrap(), 1), 3);
     assert!(attempts(&builder().unlimited_attempts().build().unwrap(), 1) >= 60);
 }
@@ -21,7 +21,7 @@ fn max_time_alone_does_not_lift_the_limit_of_three_attempts() {
 fn the_minimum_of_a_budget_comes_on_top_of_its_ratio() {
     let retry = |minimum| {
         let budget = RetryBudget::builder(0.2).min_per_second(minimum).build().unwrap();
-        Retry::constant(SECOND / 100).budget(&budget).build().unwrap()
+        Retry::constant(SECOND / 100).budget(&budget).any_error().build().unwrap()
     };
     assert_eq!(attempts(&retry(0), 100), 120);
     assert!(attempts(&retry(10), 100) > 250);
@@ -50,7 +50,7 @@ fn classify_decides_on_a_timeout_inside_the_call_but_not_on_the_timeout_stage() 
 }
 
 /// Makes about five calls a second during an outage, and counts their attempts.
-fn attempts(retry: &Retry, calls: u32) -> u32 {
+fn attempts(retry: &Retry<Always>, calls: u32) -> u32 {
     let count = AtomicU32::new(0);
     let fail = async |_| {
         count.fetch_add(1, Ordering::Relaxed);

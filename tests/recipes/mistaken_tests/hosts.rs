@@ -59,7 +59,7 @@ async fn order(w: &World, body: impl ToString) -> anyhow::Result<()> {
 async fn a_resent_post_orders_twice(w: World) {
     w.net.set_all_links(Link::new().latency(ms(1)).resets(0.5));
     let orders = serve_orders(&w, w.is_fixed);
-    let retry = Retry::builder().unlimited_attempts().build().unwrap();
+    let retry = Retry::builder().unlimited_attempts().any_error().build().unwrap();
     for _ in 0..3 {
         let id = w.rt.entropy();
         retry.run(&w.rt, |_| order(&w, id)).await.unwrap();
@@ -118,7 +118,7 @@ async fn a_handler_unwraps_its_body(w: World) {
     };
     serve(&w, &CancellationToken::new(), store).detach();
 
-    let retry = Retry::builder().max_attempts(5).build().unwrap();
+    let retry = Retry::builder().max_attempts(5).any_error().build().unwrap();
     retry.run(&w.rt, |_| order(&w, "7\n")).await.unwrap();
 }
 

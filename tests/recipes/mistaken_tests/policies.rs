@@ -24,7 +24,7 @@ async fn a_test_does_not_wait_for_an_unlimited_retry(w: World) {
         let w = w.clone();
         let orders = orders.clone();
         async move {
-            let retry = Retry::builder().unlimited_attempts().build().unwrap();
+            let retry = Retry::builder().unlimited_attempts().any_error().build().unwrap();
             let save = |_| async {
                 ensure!(w.elapsed() >= secs(30), "the database is down");
                 Ok(())
@@ -44,7 +44,7 @@ async fn a_test_does_not_wait_for_an_unlimited_retry(w: World) {
 
 async fn a_retry_repeats_a_payment(w: World) {
     let payments = Table::default();
-    let retry = Retry::builder().unlimited_attempts().build().unwrap();
+    let retry = Retry::builder().unlimited_attempts().any_error().build().unwrap();
     for _order in 0..3 {
         let order_key = w.rt.entropy();
         let pay = |_| async {
@@ -62,7 +62,7 @@ async fn a_retry_repeats_a_payment(w: World) {
 
 async fn three_attempts_end_before_the_outage(w: World) {
     let retry = if w.is_fixed { Retry::builder().unlimited_attempts() } else { Retry::builder() };
-    let policy = Policy::builder(&w.rt).retry(retry.build().unwrap()).build().unwrap();
+    let policy = Policy::builder(&w.rt).retry(retry.any_error().build().unwrap()).build().unwrap();
     let call = |_| async {
         ensure!(w.elapsed() >= secs(2), "the server is restarting");
         Ok(())
@@ -72,7 +72,7 @@ async fn three_attempts_end_before_the_outage(w: World) {
 
 async fn an_attempt_that_hangs_has_no_timeout(w: World) {
     let checkout = w.rt.clone().spawn_named("checkout", async move {
-        let retry = Retry::builder().unlimited_attempts().build().unwrap();
+        let retry = Retry::builder().unlimited_attempts().any_error().build().unwrap();
         let policy = Policy::builder(&w.rt).retry(retry);
         let call = |_| async {
             w.query().await;

@@ -80,7 +80,9 @@ fn next_endpoint(stall_at: Duration) -> Vec<&'static str> {
         start_server(&world, "near");
         start_server(&world, "far");
         let endpoints = Endpoints::in_order(["near", "far"]).build(&world.api).unwrap();
-        let policy = Policy::builder(&world.api).retry(Retry::default()).timeout(SECOND);
+        let policy = Policy::builder(&world.api)
+            .retry(Retry::builder().any_error().build().unwrap())
+            .timeout(SECOND);
         let client = Arc::new((endpoints, policy.build().unwrap()));
         let request = || {
             let api = world.api.clone();

@@ -35,7 +35,7 @@ async fn an_error_is_retried_but_a_panic_is_not<R: Runtime>(rt: R) {
         assert!(n != 2, "a bug");
         if is_first { Err("busy".to_owned()) } else { Ok(n) }
     });
-    let retry = Retry::constant(ms(1)).max_attempts(3).build().unwrap();
+    let retry = Retry::constant(ms(1)).max_attempts(3).any_error().build().unwrap();
     let built = pipeline::<String>().then(stage).retry(&rt, retry).build().unwrap();
 
     let (outputs, report) = built.run(&rt, stream::iter([1, 2])).collect().await;

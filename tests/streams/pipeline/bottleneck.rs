@@ -106,7 +106,7 @@ async fn a_call_that_outlasts_the_drain_is_reported_with_its_age<R: Runtime>(rt:
 }
 
 async fn a_name_survives_later_settings_and_appears_in_errors<R: Runtime>(rt: R) {
-    let retry = || Retry::builder().build().expect("valid settings");
+    let retry = || Retry::builder().any_error().build().expect("valid settings");
     let each = async |rows: Vec<u64>| rows.into_iter().map(Ok::<_, String>).collect::<Vec<_>>();
     let import = pipeline::<String>()
         .map(|n: u64| n)

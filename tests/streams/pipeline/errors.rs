@@ -29,8 +29,9 @@ async fn a_stage_is_tried_again<R: Runtime>(rt: R) {
         2 => Ok(n),
         _ => Err("busy".to_owned()),
     };
-    let retry =
-        |attempts| Retry::constant(ms(1)).max_attempts(attempts).build().expect("valid settings");
+    let retry = |attempts| {
+        Retry::constant(ms(1)).max_attempts(attempts).any_error().build().expect("valid settings")
+    };
     let patient = pipeline::<String>().then(flaky.clone()).retry(&rt, retry(3)).build();
     let report = patient.expect("valid settings").run(&rt, stream::iter([1, 2])).await;
     assert_eq!((report.delivered, calls.load(Ordering::SeqCst)), (2, 6));

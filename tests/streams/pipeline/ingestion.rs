@@ -83,7 +83,7 @@ async fn ingest(rt: Sim, plan: Plan, stop: CancellationToken, calls: Census) {
         if is_broken { Err("no such table".to_owned()) } else { Ok(batch) }
     };
 
-    let retry = Retry::constant(ms(1)).max_attempts(2).build().expect("valid settings");
+    let retry = Retry::constant(ms(1)).max_attempts(2).any_error().build().expect("valid settings");
     let batch = Batch::size(3).within(ms(2)).concurrency(2);
     let embedding = pipeline::<String>()
         .flat_map(chunks)

@@ -123,7 +123,7 @@ type Stages = BoxPipeline<Value, Value, String, Many>;
 
 fn single_items(world: &World) -> Stages {
     let [first, picky, flaky, sink, mapper, last] = [(); 6].map(|()| world.clone());
-    let retry = Retry::constant(ms(1)).build().expect("valid settings");
+    let retry = Retry::constant(ms(1)).any_error().build().expect("valid settings");
     pipeline::<String>()
         .map_async(Parallel::ordered(world.size()).lookahead(6), move |v| first.clone().call(0, v))
         .then(async move |value: Value| {
@@ -156,7 +156,7 @@ fn single_items(world: &World) -> Stages {
 fn batches(world: &World) -> Stages {
     let [first, merger, flaky, sink, last] = [(); 5].map(|()| world.clone());
     let per_key = Parallel::by_key(3, |value: &Value| value.id() % 2).across_calls();
-    let retry = Retry::constant(ms(1)).build().expect("valid settings");
+    let retry = Retry::constant(ms(1)).any_error().build().expect("valid settings");
     pipeline::<String>()
         .map_async(per_key, move |value| first.clone().call(0, value))
         .batch_each(world.batch(), async move |values: Vec<Value>| {

@@ -126,7 +126,7 @@ fn a_breaker_per_tenant_isolates_a_stuck_tenant_until_it_recovers() {
         let shipper = pipeline::<String>()
             .batch(BATCH, write)
             .by_key(100, |line| line.tenant)
-            .retry(&rt, Retry::builder().max_attempts(6).build().unwrap())
+            .retry(&rt, Retry::builder().max_attempts(6).any_error().build().unwrap())
             .skip()
             .build()
             .unwrap();

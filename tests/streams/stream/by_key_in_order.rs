@@ -112,7 +112,7 @@ fn calls_start_as_early_as_the_model_allows() {
 #[test]
 fn more_failing_keys_than_permits_hold_up_the_others_only_after_the_lookahead() {
     Sim::run(0, |rt| async move {
-        let retry = Retry::constant(ms(500)).unlimited_attempts().build().unwrap();
+        let retry = Retry::constant(ms(500)).unlimited_attempts().any_error().build().unwrap();
         let permits = ConcurrencyLimiter::new(&rt, 16).unwrap();
         let policy = Policy::builder(&rt).retry(retry).concurrency_limit(&permits).build().unwrap();
         let repaired = Gate::default();

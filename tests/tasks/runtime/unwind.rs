@@ -21,6 +21,6 @@ fn an_executor_a_group_and_a_retry_are_unwind_safe() {
     let groups: GroupBy<Empty<u32>, bool, _> = empty().group_by(is_even, 1).unwrap();
     is_unwind_safe(&groups);
 
-    let retry = Retry::constant(Duration::ZERO).build().unwrap();
+    let retry = Retry::constant(Duration::ZERO).any_error().build().unwrap();
     is_unwind_safe(&retry.run(&rt, |_: Attempt| ready(Ok::<_, ()>(()))));
 }

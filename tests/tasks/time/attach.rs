@@ -84,7 +84,10 @@ async fn a_future_that_moves_leaves_the_enclosing_deadline_behind<R: Runtime>(rt
 
 async fn the_inner_stages_of_a_policy_inherit_its_deadline<R: Runtime>(rt: R) {
     // The second attempt's timeout would end after the deadline.
-    let policy = Policy::builder(&rt).deadline(3 * HOUR).retry(Retry::default()).timeout(2 * HOUR);
+    let policy = Policy::builder(&rt)
+        .deadline(3 * HOUR)
+        .retry(Retry::builder().any_error().build().unwrap())
+        .timeout(2 * HOUR);
     let policy = policy.build().unwrap();
     let result = policy.run(|_| pending::<Result<(), Error>>()).await.flatten_err();
     assert!(matches!(result, Err(Error::Elapsed(elapsed)) if elapsed.is_inherited()), "{result:?}");

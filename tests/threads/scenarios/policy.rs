@@ -14,7 +14,7 @@ use mtaio_threads::{Counter, NEVER, check, on_threads, race, switch};
 fn calls_fail_over_while_the_endpoints_are_replaced() {
     check(async |rt| {
         let hosts = Endpoints::in_order(["down", "old"]).build(&rt)?;
-        let policy = Policy::builder(&rt).retry(Retry::builder().build()?).build()?;
+        let policy = Policy::builder(&rt).retry(Retry::builder().any_error().build()?).build()?;
         let call = async |host: Arc<&str>, _| match *host {
             "down" => Err(io::Error::other("connection refused")),
             _ => Ok(()),

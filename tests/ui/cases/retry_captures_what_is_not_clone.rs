@@ -14,7 +14,7 @@ impl Connection {
 }
 
 async fn look_up<R: Runtime>(rt: &R) {
-    let retry = Retry::constant(Duration::from_secs(1)).build().unwrap();
+    let retry = Retry::constant(Duration::from_secs(1)).any_error().build().unwrap();
     let connection = Connection;
     let _ = retry.run(rt, async move |_: Attempt| connection.look_up().await).await;
 }

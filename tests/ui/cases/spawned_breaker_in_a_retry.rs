@@ -2,18 +2,18 @@
 
 use std::error::Error;
 
-use mtaio::policy::{CircuitBreaker, Retry};
+use mtaio::policy::{Always, CircuitBreaker, Retry};
 use mtaio::{DynRuntime, RuntimeExt};
 
 async fn fetch() -> Result<u32, Box<dyn Error + Send + Sync>> {
     Ok(4)
 }
 
-async fn price(rt: DynRuntime, retry: Retry, breaker: CircuitBreaker) -> Option<u32> {
+async fn price(rt: DynRuntime, retry: Retry<Always>, breaker: CircuitBreaker) -> Option<u32> {
     retry.run(&rt, |_| breaker.run(fetch())).await.ok()
 }
 
-fn spawn(rt: &DynRuntime, retry: Retry, breaker: CircuitBreaker) {
+fn spawn(rt: &DynRuntime, retry: Retry<Always>, breaker: CircuitBreaker) {
     rt.spawn(price(rt.clone(), retry, breaker)).detach();
 }
 

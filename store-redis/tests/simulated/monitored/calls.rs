@@ -23,7 +23,7 @@ pub(super) async fn payments(service: &Service) {
     let budget = RetryBudget::builder(0.1).min_per_second(0).max_saved(2).build().unwrap();
     let breaker = CircuitBreaker::builder(rt).window(10).probes(1).open_for(ROUND * 4);
     let breaker = breaker.listener(transitions(service, "payments")).build().unwrap();
-    let retry = Retry::constant(ms(1)).max_attempts(2).budget(&budget).build().unwrap();
+    let retry = Retry::constant(ms(1)).max_attempts(2).budget(&budget).any_error().build().unwrap();
     let policy = Policy::builder(rt).listener(counts.clone()).retry(retry).breaker(&breaker);
     let policy = policy.timeout(ms(100)).build().unwrap();
     service.watch("payments", &counts, PolicyCounts::clone);
@@ -140,7 +140,7 @@ pub(super) async fn search(service: &Service) {
     let endpoints = Endpoints::in_order(["primary", "backup"]).breaker(breaker);
     let endpoints =
         endpoints.configure(|name, endpoint| Ok(endpoint.name(*name))).build(rt).unwrap();
-    let retry = Retry::constant(ms(1)).build().unwrap();
+    let retry = Retry::constant(ms(1)).any_error().build().unwrap();
     let policy = Policy::builder(rt).retry(retry).build().unwrap();
     service.watch("search", &endpoints, Endpoints::stats);
     tally.set("endpoint_available search backup", 1);

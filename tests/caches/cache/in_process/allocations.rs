@@ -57,7 +57,7 @@ fn a_hit_allocates_nothing() {
         assert_eq!(allocations(cache.get_or_load("a", || load(0))), 0);
         assert_eq!(allocations(cache.get_or_refresh("a", async || Ok::<_, String>(7))), 0);
 
-        let retry = Retry::constant(std::time::Duration::from_secs(1)).build();
+        let retry = Retry::constant(std::time::Duration::from_secs(1)).any_error().build();
         let policy = Policy::builder(&rt)
             .deadline(std::time::Duration::from_secs(9))
             .cache(&cache)

@@ -6,9 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use mtaio::cache::TtlCache;
-use mtaio::policy::{
-    Attempt, BreakerConfig, CircuitBreaker, Fallback, Hedge, Policy, PolicyError, Retry,
-};
+use mtaio::policy::{Attempt, CircuitBreaker, Fallback, Hedge, Policy, PolicyError, Retry};
 use mtaio::time::Deadline;
 use mtaio::{Ambient, Runtime, RuntimeExt};
 use mtaio_test::{LONG, eventually, in_virtual_time, ms, on_every_runtime};
@@ -35,7 +33,7 @@ impl Calls {
 
 async fn a_cached_result_skips_the_call<R: Runtime>(rt: R) {
     let (cache, calls) = (cache(&rt), Calls::default());
-    let retry = Retry::constant(ms(1)).max_attempts(3).build().expect("valid settings");
+    let retry = Retry::constant(ms(1)).max_attempts(3).any_error().build().expect("valid settings");
     let policy = Policy::with_runtime(&rt)
         .deadline(Duration::from_secs(60))
         .cache(&cache)
@@ -116,7 +114,7 @@ async fn a_waiter_times_out_at_its_deadline<R: Runtime>(rt: R) {
 
 async fn an_outer_deadline_applies_only_to_its_caller<R: Runtime>(rt: R) {
     let (cache, calls) = (cache(&rt), Calls::default());
-    let retry = Retry::constant(ms(1)).max_attempts(3).build().expect("valid settings");
+    let retry = Retry::constant(ms(1)).max_attempts(3).any_error().build().expect("valid settings");
     let policy = Policy::with_runtime(&rt).cache(&cache).retry(retry).timeout(60 * LONG);
     let policy = policy.build().expect("valid settings");
     let run = || {
@@ -139,10 +137,10 @@ async fn an_outer_deadline_applies_only_to_its_caller<R: Runtime>(rt: R) {
 async fn invalid_stage_orders_are_rejected<R: Runtime>(rt: R) {
     let cache = cache(&rt);
     let builder = || Policy::with_runtime(&rt);
-    let breaker = CircuitBreaker::with_runtime(&rt, BreakerConfig::new()).expect("valid settings");
+    let breaker = CircuitBreaker::builder(&rt).build().expect("valid settings");
     let hedge = Hedge::after(ms(5)).expect("valid settings");
     let refused = [
-        builder().breaker(&breaker).cache(&cache).build().map(drop),
+        builder().breaker::<_, (), _>(&breaker).cache(&cache).build().map(drop),
         builder().hedge(hedge).cache(&cache).build().map(drop),
         builder().cache(&cache).fallback(Fallback::value(0)).build().map(drop),
         builder().cache(&cache).cache(&cache).build().map(drop),
@@ -150,7 +148,7 @@ async fn invalid_stage_orders_are_rejected<R: Runtime>(rt: R) {
     let fields =
         refused.map(|refused| refused.expect_err("the setting should be rejected").field());
     assert_eq!(fields, ["breaker", "hedge", "fallback", "cache"]);
-    assert!(builder().cache(&cache).breaker(&breaker).build().is_ok());
+    assert!(builder().cache(&cache).breaker::<_, (), _>(&breaker).build().is_ok());
 }
 
 on_every_runtime!(

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use mtaio::cache::{
     CacheNode, Codec, CodecError, DistributedCache, Invalidations, LayeredCache, MemoryNode, Plain,
 };
-use mtaio::policy::BreakerConfig;
+use mtaio::policy::BreakerSettings;
 use mtaio::{RuntimeExt, Task};
 use mtaio_sim::{Explore, Faults, Schedule, Sim};
 use mtaio_test::{FAULTS, WORKER, block_on, ms, survives};
@@ -21,10 +21,17 @@ type Layered = LayeredCache<u32, u64, Sim>;
 const KEYS: u32 = 2;
 
 /// A breaker that never opens, as connections are cut often here.
-const NEVER: BreakerConfig = BreakerConfig::new().failure_rate(1.0).window(1_000).min_calls(1_000);
+fn never() -> BreakerSettings {
+    BreakerSettings {
+        failure_rate: 1.0,
+        window: 1_000,
+        min_calls: Some(1_000),
+        ..Default::default()
+    }
+}
 
 fn remote(rt: &Sim, node: impl CacheNode) -> Remote {
-    let remote = DistributedCache::<u32, u64>::builder().node("ada", node).node_breaker(NEVER);
+    let remote = DistributedCache::<u32, u64>::builder().node("ada", node).node_breaker(never());
     remote.build_with_runtime(rt).expect("valid settings")
 }
 

@@ -49,7 +49,7 @@ use std::time::Duration;
 
 use mtaio::Runtime;
 use mtaio::cache::{DistributedCache, DistributedCacheBuilder, FaultNode, MemoryNode, NodeFaults};
-use mtaio::policy::BreakerConfig;
+use mtaio::policy::BreakerSettings;
 
 /// A random number below `n`, from the seed of a simulation.
 pub fn below<R: Runtime>(rt: &R, n: usize) -> usize {
@@ -75,7 +75,7 @@ pub fn over<R: Runtime>(
     replication: usize,
 ) -> DistributedCacheBuilder<u32, u64> {
     let breaker =
-        BreakerConfig::new().window(20).min_calls(5).open_for(Duration::from_secs(5)).probes(1);
+        BreakerSettings { window: 20, min_calls: Some(5), probes: 1, ..Default::default() };
     let builder = DistributedCache::<u32, u64>::builder()
         .replication(replication)
         .node_timeout(if mtaio_test::is_real_time() {

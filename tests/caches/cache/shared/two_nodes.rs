@@ -17,8 +17,14 @@ const BACK: Duration = Duration::from_secs(3);
 fn cache<R: Runtime>(rt: &R, nodes: &[Node<R>]) -> DistributedCache<u32, u64, R> {
     let cache = over(&nodes[..2], 1).high_availability();
     // The breaker from `over` stays open for longer than the default one.
-    let breaker = mtaio::policy::BreakerConfig::new().window(20).min_calls(5);
-    let cache = cache.node_breaker(breaker.open_for(Duration::from_secs(1)).probes(1));
+    let breaker = mtaio::policy::BreakerSettings {
+        window: 20,
+        min_calls: Some(5),
+        open_for: Duration::from_secs(1),
+        probes: 1,
+        ..Default::default()
+    };
+    let cache = cache.node_breaker(breaker);
     cache.build_with_runtime(rt).expect("valid settings")
 }
 

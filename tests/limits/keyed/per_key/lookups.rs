@@ -9,7 +9,7 @@ use std::time::Duration;
 use allocation_counter::measure;
 use mtaio::keyed::{InUse, PerKey};
 use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter};
-use mtaio::policy::{BoxPolicy, BreakerConfig, BreakerState, CircuitBreaker, Policy, PolicyError};
+use mtaio::policy::{BoxPolicy, BreakerState, CircuitBreaker, Policy, PolicyError};
 use mtaio::{ConfigError, DynRuntime, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::{LONG, in_virtual_time, ms, on_every_runtime};
@@ -88,12 +88,10 @@ fn per_key<R: Runtime, T: InUse + 'static>(
 
 /// An open breaker, a held permit, a waiting caller or missing tokens keep an idle key's component alive.
 async fn components_in_use_are_not_evicted<R: Runtime>(rt: R) {
-    const OPEN: BreakerConfig = BreakerConfig::new().window(1).open_for(LONG);
-    let breakers = per_key(&rt, |rt| CircuitBreaker::with_runtime(&DynRuntime::new(rt), OPEN));
-    let policies: PerKey<_, BoxPolicy<(), ()>> = per_key(&rt, |rt| {
-        let policy = Policy::builder(rt)
-            .breaker(&CircuitBreaker::with_runtime(&DynRuntime::new(rt), OPEN)?)
-            .timeout(LONG);
+    let breaker = |rt: &DynRuntime| CircuitBreaker::builder(rt).window(1).open_for(LONG).build();
+    let breakers = per_key(&rt, breaker);
+    let policies: PerKey<_, BoxPolicy<(), ()>> = per_key(&rt, move |rt| {
+        let policy = Policy::builder(rt).breaker(&breaker(rt)?).timeout(LONG);
         Ok(policy.build()?.boxed())
     });
     let permits = per_key(&rt, |rt| ConcurrencyLimiter::new(rt, 1));
@@ -138,9 +136,9 @@ in_virtual_time!(
 #[test]
 fn an_open_breaker_is_evicted_once_it_would_admit_a_probe() {
     Sim::run(0, |rt| async move {
-        let config = BreakerConfig::new().window(1).open_for(Duration::from_secs(60));
-        let breakers =
-            per_key(&rt, move |rt| CircuitBreaker::with_runtime(&DynRuntime::new(rt), config));
+        let breakers = per_key(&rt, move |rt| {
+            CircuitBreaker::builder(rt).window(1).open_for(Duration::from_secs(60)).build()
+        });
         breakers.get("down").try_begin().unwrap().failure();
         rt.sleep(Duration::from_secs(59)).await;
         assert_eq!(sweep(&rt, &breakers).await, 2);

@@ -136,7 +136,7 @@ async fn a_batch_has_no_callers_deadline<R: Runtime>(rt: R) {
 }
 
 async fn it_may_run_under_a_policy<R: Runtime>(rt: R) {
-    let retry = Retry::constant(ms(1)).build().unwrap();
+    let retry = Retry::constant(ms(1)).any_error().build().unwrap();
     let policy = Policy::builder(&rt).retry(retry).build().unwrap().boxed();
     let tries = Count::default();
     let batcher = Batcher::builder(&rt, async move |numbers: Vec<u32>| {

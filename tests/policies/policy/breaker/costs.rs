@@ -3,15 +3,15 @@
 use allocation_counter::measure;
 use futures_util::FutureExt;
 use mtaio::Runtime;
-use mtaio::policy::BreakerConfig;
+use mtaio::policy::BreakerSettings;
 use mtaio_test::{Host, Probe, SmolGlobal, TokioCurrentThread, on_every_runtime};
 
-use crate::policy::breaker::{SECOND, breaker, call};
+use crate::policy::breaker::{DEFAULTS, SECOND, breaker, call};
 
 on_every_runtime!(seeds = 3; the_clock_is_read_only_for_time_based_settings);
 
 async fn the_clock_is_read_only_for_time_based_settings<R: Runtime>(rt: R) {
-    let looks = |config: BreakerConfig| {
+    let looks = |config: BreakerSettings| {
         let rt = Probe::new(&rt);
         let breaker = breaker(&rt, config);
         for _ in 0..100 {
@@ -22,15 +22,18 @@ async fn the_clock_is_read_only_for_time_based_settings<R: Runtime>(rt: R) {
         assert_eq!((asked.sleep, asked.entropy, asked.other), (0, 0, 0));
         asked.now
     };
-    assert_eq!(looks(BreakerConfig::new()), 0);
-    assert_eq!(looks(BreakerConfig::new().time_window(SECOND)), 101);
-    assert_eq!(looks(BreakerConfig::new().slow_calls(SECOND, 0.5)), 202);
+    assert_eq!(looks(DEFAULTS), 0);
+    assert_eq!(looks(BreakerSettings { time_window: Some(SECOND), ..DEFAULTS }), 101);
+    assert_eq!(
+        looks(BreakerSettings { slow_after: Some(SECOND), slow_rate: 0.5, ..DEFAULTS }),
+        202
+    );
 }
 
 #[test]
 fn it_allocates_nothing() {
     async fn allocations<R: Runtime>(rt: R) -> u64 {
-        let breaker = breaker(&rt, BreakerConfig::new().window(10));
+        let breaker = breaker(&rt, BreakerSettings { window: 10, ..DEFAULTS });
         let once = || {
             assert!(call(&breaker, true));
             assert!(breaker.run(async { Ok::<_, ()>(1) }).now_or_never().is_some());

@@ -5,7 +5,7 @@ use std::mem;
 use std::panic::AssertUnwindSafe;
 
 use futures_util::FutureExt;
-use mtaio::policy::{BreakerState, CircuitBreaker};
+use mtaio::policy::{BreakerSettings, BreakerState};
 use mtaio::time::timeout;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
@@ -16,9 +16,7 @@ use crate::policy::breaker::{SECOND, SMALL, breaker, call, ms, open};
 in_virtual_time!(seeds = 10; a_dropped_probe_frees_its_slot);
 
 async fn a_dropped_probe_frees_its_slot<R: Runtime>(rt: R) {
-    let breaker =
-        CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), SMALL.open_for(ms(20)))
-            .expect("valid settings");
+    let breaker = breaker(&rt, BreakerSettings { open_for: ms(20), ..SMALL });
     open(&breaker);
     rt.sleep(ms(20)).await;
     for _ in 0..100 {
@@ -36,7 +34,7 @@ async fn a_dropped_probe_frees_its_slot<R: Runtime>(rt: R) {
 #[test]
 fn a_dropped_call_is_not_counted() {
     Sim::run(0, |rt| async move {
-        for config in [SMALL, SMALL.time_window(SECOND)] {
+        for config in [SMALL, BreakerSettings { time_window: Some(SECOND), ..SMALL }] {
             let breaker = breaker(&rt, config);
             for _ in 0..100 {
                 let call = breaker.run(pending::<Result<(), ()>>());
@@ -52,7 +50,8 @@ fn a_dropped_call_is_not_counted() {
 #[test]
 fn a_call_that_was_slow_when_it_was_dropped_counts_as_slow() {
     Sim::run(0, |rt| async move {
-        let breaker = breaker(&rt, SMALL.slow_calls(ms(100), 1.0));
+        let breaker =
+            breaker(&rt, BreakerSettings { slow_after: Some(ms(100)), slow_rate: 1.0, ..SMALL });
         for given_up_after in [99, 100, 150, 100, 100] {
             assert_eq!(breaker.state(), BreakerState::Closed);
             let call = breaker.run(pending::<Result<(), ()>>());
@@ -70,7 +69,7 @@ fn a_call_that_was_slow_when_it_was_dropped_counts_as_slow() {
 #[test]
 fn a_leaked_probe_is_replaced() {
     Sim::run(0, |rt| async move {
-        let breaker = breaker(&rt, SMALL.probes(3));
+        let breaker = breaker(&rt, BreakerSettings { probes: 3, ..SMALL });
         open(&breaker);
         rt.sleep(SECOND).await;
         for _ in 0..10 {
@@ -91,7 +90,7 @@ fn a_leaked_probe_is_replaced() {
 #[test]
 fn a_hung_probe_is_replaced_and_may_still_finish() {
     Sim::run(0, |rt| async move {
-        let breaker = breaker(&rt, SMALL.probes(2).failure_rate(1.0));
+        let breaker = breaker(&rt, BreakerSettings { probes: 2, failure_rate: 1.0, ..SMALL });
         open(&breaker);
         rt.sleep(SECOND).await;
         let hanging = [(); 2].map(|()| breaker.try_begin().unwrap());

@@ -2,24 +2,24 @@
 
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-use mtaio::policy::{BreakerConfig, BreakerState, CircuitBreaker, PolicyEvent};
+use mtaio::policy::{BreakerSettings, BreakerState, CircuitBreaker, PolicyEvent};
 use mtaio::{DynRuntime, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::in_virtual_time;
 
-use crate::policy::breaker::{SECOND, SMALL, call, ms, open};
+use crate::policy::breaker::{SECOND, SMALL, builder, call, ms, open};
 
 in_virtual_time!(seeds = 10; a_listener_receives_every_state_change);
 
 type Heard = Arc<Mutex<Vec<PolicyEvent>>>;
 
-fn listened<R: Runtime>(rt: &R, config: BreakerConfig) -> (CircuitBreaker, Heard) {
+fn listened<R: Runtime>(rt: &R, config: BreakerSettings) -> (CircuitBreaker, Heard) {
     let heard = Heard::default();
-    let config = config.listener({
+    let builder = builder(rt, config).listener({
         let heard = Arc::clone(&heard);
         move |event: &PolicyEvent| heard.lock().unwrap_or_else(PoisonError::into_inner).push(*event)
     });
-    (CircuitBreaker::with_runtime(&DynRuntime::new(rt), config).expect("valid settings"), heard)
+    (builder.build().expect("valid settings"), heard)
 }
 
 fn take(heard: &Heard) -> Vec<PolicyEvent> {
@@ -29,7 +29,7 @@ fn take(heard: &Heard) -> Vec<PolicyEvent> {
 async fn a_listener_receives_every_state_change<R: Runtime>(rt: R) {
     use PolicyEvent::{Closed, HalfOpen, Limited, Opened};
 
-    let (breaker, heard) = listened(&rt, SMALL.open_for(ms(20)));
+    let (breaker, heard) = listened(&rt, BreakerSettings { open_for: ms(20), ..SMALL });
     assert!(call(&breaker, true));
     assert_eq!(take(&heard), []);
     open(&breaker);
@@ -54,7 +54,7 @@ async fn a_listener_receives_every_state_change<R: Runtime>(rt: R) {
 fn a_listener_may_reenter_and_panic() {
     Sim::run(0, |rt| async move {
         let own = Arc::new(OnceLock::<CircuitBreaker<DynRuntime>>::new());
-        let config = SMALL.listener({
+        let builder = builder(&rt, SMALL).listener({
             let own = Arc::clone(&own);
             move |event: &PolicyEvent| {
                 let breaker = own.get().unwrap();
@@ -68,8 +68,7 @@ fn a_listener_may_reenter_and_panic() {
                 panic!("on purpose, at {event:?}");
             }
         });
-        let breaker = own
-            .get_or_init(|| CircuitBreaker::with_runtime(&DynRuntime::new(&rt), config).unwrap());
+        let breaker = own.get_or_init(|| builder.build().unwrap());
         for _ in 0..3 {
             open(breaker);
             assert!(!call(breaker, true));

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use mtaio::policy::{BreakerState, CircuitBreaker};
+use mtaio::policy::{BreakerSettings, BreakerState};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::{Census, Gate, in_virtual_time};
@@ -14,9 +14,8 @@ in_virtual_time!(seeds = 3; of_a_thousand_callers_so_many_and_no_more);
 
 async fn of_a_thousand_callers_so_many_and_no_more<R: Runtime>(rt: R) {
     const PROBES: u32 = 7;
-    let config = SMALL.probes(PROBES).open_for(ms(500)).failure_rate(1.0);
-    let breaker =
-        CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), config).expect("valid settings");
+    let config = BreakerSettings { probes: PROBES, open_for: ms(500), failure_rate: 1.0, ..SMALL };
+    let breaker = breaker(&rt, config);
     open(&breaker);
     rt.sleep(ms(500)).await;
     let (census, gate, refused) = (Census::default(), Gate::default(), Arc::new(AtomicU32::new(0)));
@@ -50,7 +49,7 @@ async fn of_a_thousand_callers_so_many_and_no_more<R: Runtime>(rt: R) {
 /// The state after these results of up to `probes` probes, with a failure rate of 0.5.
 fn after(probes: u32, answers: &[bool]) -> BreakerState {
     Sim::run(0, |rt| async move {
-        let breaker = breaker(&rt, SMALL.probes(probes));
+        let breaker = breaker(&rt, BreakerSettings { probes, ..SMALL });
         open(&breaker);
         rt.sleep(SECOND).await;
         for (i, succeeds) in answers.iter().enumerate() {
@@ -126,7 +125,7 @@ fn a_rejection_during_probes_has_no_retry_after() {
 #[test]
 fn it_closes_with_an_empty_window() {
     Sim::run(0, |rt| async move {
-        for config in [SMALL, SMALL.time_window(100 * SECOND)] {
+        for config in [SMALL, BreakerSettings { time_window: Some(100 * SECOND), ..SMALL }] {
             let breaker = breaker(&rt, config);
             for _ in 0..3 {
                 open(&breaker);

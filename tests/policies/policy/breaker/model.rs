@@ -4,11 +4,11 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use mtaio::policy::{BreakerConfig, BreakerState, Call};
+use mtaio::policy::{BreakerSettings, BreakerState, Call};
 use mtaio::{Instant, Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
 
-use crate::policy::breaker::{breaker, ms};
+use crate::policy::breaker::{DEFAULTS, breaker, ms};
 
 const WINDOW: usize = 20;
 const TENTH: Duration = ms(10);
@@ -127,15 +127,18 @@ impl Model {
 
 /// In 2,000 steps, calls begin, wait, and end in any order or are dropped.
 async fn walk(rt: Sim, is_timed: bool, states: &[AtomicU64; 3]) {
-    let config = BreakerConfig::new()
-        .min_calls(5)
-        .failure_rate(0.5)
-        .slow_calls(SLOW, 0.75)
-        .open_for(OPEN_FOR)
-        .probes(PROBES);
+    let config = BreakerSettings {
+        min_calls: Some(5),
+        failure_rate: 0.5,
+        slow_after: Some(SLOW),
+        slow_rate: 0.75,
+        open_for: OPEN_FOR,
+        probes: PROBES,
+        ..DEFAULTS
+    };
     let config = match is_timed {
-        true => config.time_window(TENTH * 10),
-        false => config.window(WINDOW as u32),
+        true => BreakerSettings { time_window: Some(TENTH * 10), ..config },
+        false => BreakerSettings { window: WINDOW as u32, ..config },
     };
     let breaker = breaker(&rt, config);
     let mut model = Model {
@@ -149,7 +152,7 @@ async fn walk(rt: Sim, is_timed: bool, states: &[AtomicU64; 3]) {
         lent: 0,
         answers: Vec::new(),
     };
-    let mut running: Vec<(Call<'_, Sim>, (u32, u32), Instant)> = Vec::new();
+    let mut running: Vec<(Call<'_>, (u32, u32), Instant)> = Vec::new();
     // The failure rate changes from time to time.
     let mut of_ten = 1;
     for step in 0..2_000 {

@@ -2,21 +2,19 @@
 
 use std::time::Duration;
 
-use mtaio::policy::{BreakerConfig, BreakerError, BreakerState, CircuitBreaker};
+use mtaio::policy::{BreakerError, BreakerSettings, BreakerState};
 use mtaio::{Retryable, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::{LONG, in_virtual_time, on_every_runtime};
 
-use crate::policy::breaker::{SECOND, SMALL, breaker, call, ms};
+use crate::policy::breaker::{DEFAULTS, SECOND, SMALL, breaker, call, ms};
 
 on_every_runtime!(seeds = 10; a_wrapped_function_is_protected);
 
 in_virtual_time!(seeds = 10; it_opens_refuses_and_closes_again);
 
 async fn it_opens_refuses_and_closes_again<R: Runtime>(rt: R) {
-    let breaker =
-        CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), SMALL.open_for(ms(20)))
-            .expect("valid settings");
+    let breaker = breaker(&rt, BreakerSettings { open_for: ms(20), ..SMALL });
     for answer in [Ok(1), Err("down"), Ok(2), Err("down")] {
         let answered = breaker.run(async move { answer }).await;
         assert_eq!(answered, answer.map_err(BreakerError::Failed));
@@ -24,7 +22,7 @@ async fn it_opens_refuses_and_closes_again<R: Runtime>(rt: R) {
     assert_eq!(breaker.state(), BreakerState::Open);
     let not_polled = async { panic!("a rejected call should not run") };
     let refused =
-        breaker.run::<_, (), ()>(not_polled).await.expect_err("the breaker should be open");
+        breaker.run::<_, (), (), _>(not_polled).await.expect_err("the breaker should be open");
     assert!(refused.is_open() && refused.into_failed().is_none());
     rt.sleep(ms(20)).await;
     assert_eq!(breaker.run(async { Ok::<_, ()>(3) }).await, Ok(3));
@@ -34,8 +32,7 @@ async fn it_opens_refuses_and_closes_again<R: Runtime>(rt: R) {
 }
 
 async fn a_wrapped_function_is_protected<R: Runtime>(rt: R) {
-    let breaker = CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), SMALL.open_for(LONG))
-        .expect("valid settings");
+    let breaker = breaker(&rt, BreakerSettings { open_for: LONG, ..SMALL });
     let called = std::sync::Arc::new(std::sync::atomic::AtomicU32::new(0));
     let counted = std::sync::Arc::clone(&called);
     // The function counts its calls, not the polls of its future.
@@ -70,7 +67,7 @@ fn it_opens_at_exactly_the_failure_ratio() {
             (0.29, 17, 5),
             (0.99, 1_000, 990),
         ] {
-            let breaker = breaker(&rt, BreakerConfig::new().window(window).failure_rate(rate));
+            let breaker = breaker(&rt, BreakerSettings { window, failure_rate: rate, ..DEFAULTS });
             for _ in 0..10_007 {
                 assert!(call(&breaker, true));
             }
@@ -98,7 +95,7 @@ fn it_opens_at_exactly_the_failure_ratio() {
 #[test]
 fn old_failures_leave_the_window() {
     Sim::run(0, |rt| async move {
-        let breaker = breaker(&rt, SMALL.window(10).min_calls(10));
+        let breaker = breaker(&rt, BreakerSettings { window: 10, min_calls: Some(10), ..SMALL });
         for _ in 0..1_000 {
             for failed in [true, false, false, true, false, true, false, false, true, false] {
                 assert!(call(&breaker, !failed));
@@ -114,12 +111,12 @@ fn it_stays_closed_below_the_minimum_number_of_calls() {
     Sim::run(0, |rt| async move {
         // The default is 10, or the window if that is smaller.
         for (config, least) in [
-            (BreakerConfig::new(), 10),
-            (BreakerConfig::new().window(3), 3),
-            (BreakerConfig::new().min_calls(1), 1),
-            (BreakerConfig::new().min_calls(77), 77),
-            (BreakerConfig::new().time_window(SECOND), 10),
-            (BreakerConfig::new().time_window(SECOND).min_calls(33), 33),
+            (DEFAULTS, 10),
+            (BreakerSettings { window: 3, ..DEFAULTS }, 3),
+            (BreakerSettings { min_calls: Some(1), ..DEFAULTS }, 1),
+            (BreakerSettings { min_calls: Some(77), ..DEFAULTS }, 77),
+            (BreakerSettings { time_window: Some(SECOND), ..DEFAULTS }, 10),
+            (BreakerSettings { time_window: Some(SECOND), min_calls: Some(33), ..DEFAULTS }, 33),
         ] {
             let breaker = breaker(&rt, config);
             for _ in 1..least {
@@ -147,7 +144,7 @@ fn a_success_can_reach_the_minimum_number_of_calls() {
 #[test]
 fn a_time_window_forgets_old_calls() {
     Sim::run(0, |rt| async move {
-        let breaker = breaker(&rt, SMALL.time_window(SECOND));
+        let breaker = breaker(&rt, BreakerSettings { time_window: Some(SECOND), ..SMALL });
         for _ in 0..3 {
             assert!(call(&breaker, false));
         }
@@ -173,7 +170,10 @@ fn a_time_window_forgets_old_calls() {
 fn it_opens_after_a_century() {
     Sim::run(0, |rt| async move {
         rt.sleep(Duration::from_secs(100 * 365 * 24 * 3_600)).await;
-        for config in [SMALL.slow_calls(SECOND, 1.0), SMALL.time_window(SECOND)] {
+        for config in [
+            BreakerSettings { slow_after: Some(SECOND), slow_rate: 1.0, ..SMALL },
+            BreakerSettings { time_window: Some(SECOND), ..SMALL },
+        ] {
             crate::policy::breaker::open(&breaker(&rt, config));
         }
     });

@@ -1,16 +1,24 @@
-//! Settings that `new` rejects, with field and value.
+//! Settings that `build` rejects, with field and value.
 
 use std::time::Duration;
 
 use mtaio::RuntimeExt;
-use mtaio::policy::{BreakerConfig, BreakerSettings, BreakerState, CircuitBreaker};
+use mtaio::policy::{BreakerSettings, BreakerState, CircuitBreaker};
 use mtaio_sim::Sim;
 
-use crate::policy::breaker::{SECOND, SMALL, breaker, call, ms};
+use crate::policy::breaker::{DEFAULTS, SECOND, SMALL, breaker, builder, call, ms};
+
+#[test]
+fn the_builder_and_the_settings_have_the_same_defaults() {
+    assert_eq!(BreakerSettings::default(), DEFAULTS);
+    Sim::run(0, |rt| async move {
+        let plain = CircuitBreaker::builder(&rt);
+        assert_eq!(format!("{plain:?}"), format!("{:?}", builder(&rt, DEFAULTS)));
+    });
+}
 
 #[test]
 fn invalid_settings_are_named_with_their_value() {
-    const GOOD: BreakerConfig = BreakerConfig::new();
     const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
 
     Sim::run(0, |rt| async move {
@@ -25,43 +33,72 @@ fn invalid_settings_are_named_with_their_value() {
         let bad_times = [(Duration::ZERO, "0ns"), (CENTURY + ms(1), "3153600000.001s")];
         let rates = bad_rates.iter().flat_map(|&(rate, value)| {
             [
-                (GOOD.failure_rate(rate), "failure_rate", value),
-                (GOOD.slow_calls(SECOND, rate), "slow_calls", value),
+                (BreakerSettings { failure_rate: rate, ..DEFAULTS }, "failure_rate", value),
+                (
+                    BreakerSettings { slow_after: Some(SECOND), slow_rate: rate, ..DEFAULTS },
+                    "slow_calls",
+                    value,
+                ),
             ]
         });
         let times = bad_times.iter().flat_map(|&(time, value)| {
             [
-                (GOOD.time_window(time), "time_window", value),
-                (GOOD.slow_calls(time, 0.5), "slow_calls", value),
-                (GOOD.open_for(time), "open_for", value),
+                (BreakerSettings { time_window: Some(time), ..DEFAULTS }, "time_window", value),
+                (
+                    BreakerSettings { slow_after: Some(time), slow_rate: 0.5, ..DEFAULTS },
+                    "slow_calls",
+                    value,
+                ),
+                (BreakerSettings { open_for: time, ..DEFAULTS }, "open_for", value),
             ]
         });
         let others = [
-            (GOOD.window(0), "window", "0"),
-            (GOOD.window(1_000_001), "window", "1000001"),
-            (GOOD.time_window(Duration::from_nanos(9)), "time_window", "9ns"),
-            (GOOD.min_calls(0), "min_calls", "0"),
-            (GOOD.min_calls(101), "min_calls", "101"),
-            (GOOD.window(9).min_calls(10), "min_calls", "10"),
-            (GOOD.time_window(SECOND).min_calls(u32::MAX), "min_calls", "4294967295"),
-            (GOOD.probes(0), "probes", "0"),
-            (GOOD.probes(u32::MAX), "probes", "4294967295"),
+            (BreakerSettings { window: 0, ..DEFAULTS }, "window", "0"),
+            (BreakerSettings { window: 1_000_001, ..DEFAULTS }, "window", "1000001"),
+            (
+                BreakerSettings { time_window: Some(Duration::from_nanos(9)), ..DEFAULTS },
+                "time_window",
+                "9ns",
+            ),
+            (BreakerSettings { min_calls: Some(0), ..DEFAULTS }, "min_calls", "0"),
+            (BreakerSettings { min_calls: Some(101), ..DEFAULTS }, "min_calls", "101"),
+            (BreakerSettings { window: 9, min_calls: Some(10), ..DEFAULTS }, "min_calls", "10"),
+            (
+                BreakerSettings {
+                    time_window: Some(SECOND),
+                    min_calls: Some(u32::MAX),
+                    ..DEFAULTS
+                },
+                "min_calls",
+                "4294967295",
+            ),
+            (BreakerSettings { probes: 0, ..DEFAULTS }, "probes", "0"),
+            (BreakerSettings { probes: u32::MAX, ..DEFAULTS }, "probes", "4294967295"),
         ];
         for (config, field, value) in rates.chain(times).chain(others) {
-            let refused =
-                CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), config).unwrap_err();
+            let refused = builder(&rt, config).build().unwrap_err();
             assert_eq!((refused.field(), refused.value()), (field, value), "{config:?}");
         }
         for good in [
-            GOOD,
-            GOOD.window(1),
-            GOOD.window(1_000_000).min_calls(1_000_000).probes(1_000_000),
-            GOOD.failure_rate(1.0).slow_calls(CENTURY, 1.0),
-            GOOD.failure_rate(f64::MIN_POSITIVE),
-            GOOD.time_window(Duration::from_nanos(10)),
-            GOOD.time_window(CENTURY).open_for(CENTURY),
+            DEFAULTS,
+            BreakerSettings { window: 1, ..DEFAULTS },
+            BreakerSettings {
+                window: 1_000_000,
+                min_calls: Some(1_000_000),
+                probes: 1_000_000,
+                ..DEFAULTS
+            },
+            BreakerSettings {
+                failure_rate: 1.0,
+                slow_after: Some(CENTURY),
+                slow_rate: 1.0,
+                ..DEFAULTS
+            },
+            BreakerSettings { failure_rate: f64::MIN_POSITIVE, ..DEFAULTS },
+            BreakerSettings { time_window: Some(Duration::from_nanos(10)), ..DEFAULTS },
+            BreakerSettings { time_window: Some(CENTURY), open_for: CENTURY, ..DEFAULTS },
         ] {
-            let breaker = CircuitBreaker::with_runtime(&mtaio::DynRuntime::new(&rt), good).unwrap();
+            let breaker = builder(&rt, good).build().unwrap();
             assert!(call(&breaker, true));
         }
     });
@@ -70,7 +107,7 @@ fn invalid_settings_are_named_with_their_value() {
 #[test]
 fn new_settings_keep_the_counts() {
     Sim::run(0, |rt| async move {
-        let breaker = breaker(&rt, BreakerConfig::new().window(10));
+        let breaker = breaker(&rt, BreakerSettings { window: 10, ..DEFAULTS });
         let apply = |settings: BreakerSettings| breaker.apply(&settings).unwrap();
         let counts = || (breaker.stats().calls, breaker.stats().failures);
         for succeeds in [false, true, true, false, true, true] {
@@ -119,7 +156,7 @@ fn new_settings_keep_the_counts() {
 #[test]
 fn a_half_open_breaker_may_get_fewer_probes_than_have_ended() {
     Sim::run(0, |rt| async move {
-        let breaker = breaker(&rt, SMALL.probes(4));
+        let breaker = breaker(&rt, BreakerSettings { probes: 4, ..SMALL });
         crate::policy::breaker::open(&breaker);
         rt.sleep(SECOND).await;
         assert!(call(&breaker, true) && call(&breaker, true));
@@ -135,7 +172,10 @@ fn a_half_open_breaker_may_get_fewer_probes_than_have_ended() {
 #[test]
 fn a_failure_counts_after_many_successes() {
     Sim::run(0, |rt| async move {
-        let breaker = breaker(&rt, BreakerConfig::new().window(4).min_calls(1).failure_rate(0.5));
+        let breaker = breaker(
+            &rt,
+            BreakerSettings { window: 4, min_calls: Some(1), failure_rate: 0.5, ..DEFAULTS },
+        );
         for _ in 0..3 {
             for _ in 0..20 {
                 assert!(call(&breaker, true));

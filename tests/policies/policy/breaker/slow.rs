@@ -1,6 +1,6 @@
 //! Slow calls count, whether they succeed or fail.
 
-use mtaio::policy::BreakerState;
+use mtaio::policy::{BreakerSettings, BreakerState};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 
@@ -9,8 +9,11 @@ use crate::policy::breaker::{SECOND, SMALL, breaker, ms};
 #[test]
 fn successes_that_are_slow_open_it() {
     Sim::run(0, |rt| async move {
-        for config in [SMALL, SMALL.time_window(SECOND)] {
-            let breaker = breaker(&rt, config.slow_calls(ms(100), 0.75));
+        for config in [SMALL, BreakerSettings { time_window: Some(SECOND), ..SMALL }] {
+            let breaker = breaker(
+                &rt,
+                BreakerSettings { slow_after: Some(ms(100)), slow_rate: 0.75, ..config },
+            );
             let begun = rt.now();
             for (number, takes) in [100, 99, 100, 100].into_iter().enumerate() {
                 assert_eq!(breaker.state(), BreakerState::Closed, "{number}");
@@ -29,7 +32,10 @@ fn successes_that_are_slow_open_it() {
 #[test]
 fn slow_and_failed_calls_are_counted_separately() {
     Sim::run(0, |rt| async move {
-        let breaker = breaker(&rt, SMALL.window(4).slow_calls(ms(100), 0.75));
+        let breaker = breaker(
+            &rt,
+            BreakerSettings { window: 4, slow_after: Some(ms(100)), slow_rate: 0.75, ..SMALL },
+        );
         for (takes, succeeds) in [(100, false), (100, true), (1, true), (1, true)] {
             let call = breaker.try_begin().unwrap();
             rt.sleep(ms(takes)).await;
@@ -49,7 +55,8 @@ fn slow_and_failed_calls_are_counted_separately() {
 #[test]
 fn a_slow_probe_opens_it_again() {
     Sim::run(0, |rt| async move {
-        let breaker = breaker(&rt, SMALL.slow_calls(ms(100), 1.0));
+        let breaker =
+            breaker(&rt, BreakerSettings { slow_after: Some(ms(100)), slow_rate: 1.0, ..SMALL });
         crate::policy::breaker::open(&breaker);
         rt.sleep(SECOND).await;
         let probe = breaker.try_begin().unwrap();

@@ -1,6 +1,6 @@
 //! A call counts only in the state in which it began.
 
-use mtaio::policy::{BreakerConfig, BreakerState, CircuitBreaker};
+use mtaio::policy::{BreakerSettings, BreakerState, CircuitBreaker};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 
@@ -9,10 +9,10 @@ use crate::policy::breaker::{SECOND, SMALL, breaker, call, open};
 const MINUTE: std::time::Duration = std::time::Duration::from_secs(60);
 
 /// Settings with both kinds of windows.
-const BOTH: [BreakerConfig; 2] = [SMALL, SMALL.time_window(MINUTE)];
+const BOTH: [BreakerSettings; 2] = [SMALL, BreakerSettings { time_window: Some(MINUTE), ..SMALL }];
 
 /// Opens the breaker, and closes it by a probe.
-async fn around<R: Runtime>(rt: &R, breaker: &CircuitBreaker<R>) {
+async fn around<R: Runtime>(rt: &R, breaker: &CircuitBreaker) {
     open(breaker);
     rt.sleep(SECOND).await;
     assert!(call(breaker, true));
@@ -70,7 +70,7 @@ fn a_success_from_before_does_not_close_it() {
 #[test]
 fn a_probe_from_an_earlier_period_is_ignored() {
     Sim::run(0, |rt| async move {
-        let breaker = breaker(&rt, SMALL.probes(3));
+        let breaker = breaker(&rt, BreakerSettings { probes: 3, ..SMALL });
         open(&breaker);
         rt.sleep(SECOND).await;
         let [late, other] = [(); 2].map(|()| breaker.try_begin().unwrap());

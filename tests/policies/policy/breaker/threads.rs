@@ -5,11 +5,11 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use mtaio::policy::{BreakerConfig, BreakerSettings, BreakerState, PolicyEvent};
+use mtaio::policy::{BreakerSettings, BreakerState, PolicyEvent};
 use mtaio_test::{Host, Rng, TokioCurrentThread, watched};
 use mtaio_tokio::Tokio;
 
-use crate::policy::breaker::{breaker, call};
+use crate::policy::breaker::{DEFAULTS, breaker, builder, call};
 
 const THREADS: u64 = 4;
 const NANO: Duration = Duration::from_nanos(1);
@@ -37,7 +37,7 @@ fn on_a_runtime(name: &'static str, body: impl FnOnce(Tokio) + Send + 'static) {
 fn its_counts_match_the_recorded_calls() {
     on_a_runtime("counts", |rt| {
         for window in [16, 64, 1_000] {
-            let breaker = breaker(&rt, BreakerConfig::new().window(window).failure_rate(1.0));
+            let breaker = breaker(&rt, BreakerSettings { window, failure_rate: 1.0, ..DEFAULTS });
             for _ in 0..5 {
                 // A third of the calls fails.
                 at_once(|thread| {
@@ -65,15 +65,15 @@ fn it_opens_once_at_the_threshold() {
     on_a_runtime("opens once", |rt| {
         for _ in 0..100 {
             let opened = std::sync::Arc::new(AtomicU32::new(0));
-            let config = BreakerConfig::new().window(100).failure_rate(0.5).open_for(HOUR);
+            let config =
+                BreakerSettings { window: 100, failure_rate: 0.5, open_for: HOUR, ..DEFAULTS };
             let counted = std::sync::Arc::clone(&opened);
-            let config = config.listener(move |event: &PolicyEvent| {
+            let builder = builder(&rt, config).listener(move |event: &PolicyEvent| {
                 if let PolicyEvent::Opened { .. } = event {
                     counted.fetch_add(1, Ordering::SeqCst);
                 }
             });
-            let breaker = mtaio::policy::CircuitBreaker::with_runtime(&rt, config);
-            let breaker = breaker.unwrap();
+            let breaker = builder.build().unwrap();
             for _ in 0..100 {
                 assert!(call(&breaker, true));
             }
@@ -139,9 +139,18 @@ fn probes_are_bounded_and_it_never_gets_stuck() {
 fn calls_of_all_ages() {
     on_a_runtime("ages", |rt| {
         for is_timed in [false, true] {
-            let config =
-                BreakerConfig::new().failure_rate(0.3).min_calls(4).probes(2).open_for(NANO);
-            let config = if is_timed { config.time_window(HOUR) } else { config.window(16) };
+            let config = BreakerSettings {
+                failure_rate: 0.3,
+                min_calls: Some(4),
+                probes: 2,
+                open_for: NANO,
+                ..DEFAULTS
+            };
+            let config = if is_timed {
+                BreakerSettings { time_window: Some(HOUR), ..config }
+            } else {
+                BreakerSettings { window: 16, ..config }
+            };
             let breaker = breaker(&rt, config);
             let is_up = AtomicBool::new(true);
             at_once(|thread| {

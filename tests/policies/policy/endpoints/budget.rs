@@ -9,7 +9,8 @@ use mtaio_test::ms;
 use super::{Calls, DOWN, Fault, Mode, Reply, Servers, UP};
 
 fn budgeted(rt: &Sim, budget: &RetryBudget) -> Calls {
-    let retry = Retry::constant(ms(100)).max_attempts(4).budget(budget).build().unwrap();
+    let retry =
+        Retry::constant(ms(100)).max_attempts(4).budget(budget).any_error().build().unwrap();
     Policy::builder(rt).retry(retry).build().unwrap().boxed()
 }
 
@@ -56,7 +57,7 @@ fn a_hedge_is_never_free() {
     Sim::run(0, |rt| async move {
         let (servers, budget) = (Servers::new(&rt, &[Mode::Up(500), UP]), empty_budget());
         let endpoints = servers.builder().free_failover().build(&rt).unwrap();
-        let retry = Retry::builder().budget(&budget).build().unwrap();
+        let retry = Retry::builder().budget(&budget).any_error().build().unwrap();
         let hedge = Hedge::after(ms(20)).unwrap().budget(&budget);
         let policy = Policy::builder(&rt).retry(retry).hedge(hedge).build().unwrap().boxed();
         assert_eq!(servers.call(&endpoints, &policy).await, Ok(0));

@@ -158,7 +158,7 @@ fn failover_is_charged_to_the_retry_budget() {
     Sim::run(0, |rt| async move {
         let servers = Servers::new(&rt, &[DOWN, UP]);
         let budget = RetryBudget::builder(0.5).build().unwrap();
-        let retry = Retry::builder().budget(&budget).build().unwrap();
+        let retry = Retry::builder().budget(&budget).any_error().build().unwrap();
         let policy = Policy::builder(&rt).retry(retry).build().unwrap().boxed();
         let endpoints = servers.endpoints();
         for call in 0..4 {
@@ -173,7 +173,7 @@ fn a_rejection_by_the_policys_own_limiter_is_retried_with_a_backoff() {
         let servers = Servers::new(&rt, &[UP, UP]);
         let rate = RateLimiter::new(&rt, Rate::per_second(10).unwrap(), 1).unwrap();
         rate.try_acquire().unwrap();
-        let retry = Retry::constant(ms(300)).build().unwrap();
+        let retry = Retry::constant(ms(300)).any_error().build().unwrap();
         let policy = Policy::builder(&rt).retry(retry).timeout(ms(10)).rate_limit(&rate);
         servers.call(&servers.endpoints(), &policy.build().unwrap().boxed()).await.unwrap();
         assert_eq!(servers.log(), [(0, 310)]);

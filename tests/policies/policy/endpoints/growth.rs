@@ -117,7 +117,7 @@ fn work_of_calls(builder: EndpointsBuilder<usize>, trouble: Trouble) -> Work {
         let has_ejections = matches!(trouble, Trouble::HalfAreEjected | Trouble::OneIsLeft);
         let min_calls = if has_ejections { 1 } else { 1_000 };
         let endpoints = builder.breaker(visible(min_calls)).build(&rt).unwrap();
-        let retry = Retry::constant(ms(100)).build().unwrap();
+        let retry = Retry::constant(ms(100)).any_error().build().unwrap();
         let policy = Policy::builder(&rt).retry(retry).hedge(Hedge::after(ms(10)).unwrap());
         let policy: Calls = policy.build().unwrap().boxed();
 

@@ -104,7 +104,7 @@ fn a_call_without_retries_prefers_a_paused_endpoint_to_an_ejected_one() {
 fn the_policys_time_limits_count_against_an_endpoint_but_the_callers_do_not() {
     Sim::run(0, |rt| async move {
         let servers = Servers::new(&rt, &[Mode::Hangs, Mode::Hangs]);
-        let retry = || Retry::builder().build().unwrap();
+        let retry = || Retry::builder().any_error().build().unwrap();
         let deadline = || Policy::builder(&rt).deadline(ms(1_500));
         let policies: [Calls; 3] = [
             Policy::builder(&rt).timeout(ms(1_000)).build().unwrap().boxed(),

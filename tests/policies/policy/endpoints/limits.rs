@@ -109,7 +109,7 @@ fn a_cancelled_call_leaks_no_permit_and_no_reservation() {
             Ok(endpoint.cost_limit(&limits.0).concurrency_limit(&limits.1))
         });
         let endpoints = endpoints.build(&rt).unwrap();
-        let policy = Policy::builder(&rt).retry(Retry::builder().build().unwrap());
+        let policy = Policy::builder(&rt).retry(Retry::builder().any_error().build().unwrap());
         let policy = policy.hedge(Hedge::after(ms(20)).unwrap()).build().unwrap();
         let used = endpoints.clone();
         let worker = rt.spawn_named(WORKER, async move {

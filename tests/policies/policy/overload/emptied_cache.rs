@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use mtaio::limit::ConcurrencyLimiter;
-use mtaio::policy::{BoxPolicy, BreakerConfig, CircuitBreaker, Hedge, Policy};
+use mtaio::policy::{BoxPolicy, CircuitBreaker, Hedge, Policy};
 use mtaio::{Runtime, RuntimeExt, TtlCache};
 use mtaio_sim::Sim;
 use mtaio_sim::net::Net;
@@ -31,11 +31,7 @@ enum Stalled {
 }
 
 fn policy(rt: &Sim, is_limited: bool) -> BoxPolicy<(), Unavailable> {
-    let breaker = CircuitBreaker::with_runtime(
-        &mtaio::DynRuntime::new(rt),
-        BreakerConfig::new().open_for(ms(5_000)),
-    )
-    .unwrap();
+    let breaker = CircuitBreaker::builder(rt).open_for(ms(5_000)).build().unwrap();
     let policy = Policy::builder(rt).hedge(Hedge::after(ms(350)).unwrap()).breaker(&breaker);
     if !is_limited {
         return policy.timeout(ms(1_000)).build().unwrap().boxed();

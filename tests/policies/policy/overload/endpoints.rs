@@ -30,7 +30,9 @@ fn assert_survives_a_rush(name: &str, deadline_millis: u64, configure: Configure
         // The default, or a fifth of a short deadline, as the guide advises.
         let max_wait = ms(1_000.min(deadline_millis / 5));
         let endpoints = endpoints.max_wait(max_wait).build(&rt).unwrap();
-        let policy = Policy::builder(&rt).deadline(ms(deadline_millis)).retry(Retry::default());
+        let policy = Policy::builder(&rt)
+            .deadline(ms(deadline_millis))
+            .retry(Retry::builder().any_error().build().unwrap());
         let policy = Arc::new(policy.build().unwrap());
 
         let call = |remote: Remote| {

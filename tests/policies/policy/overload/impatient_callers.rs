@@ -32,7 +32,8 @@ async fn share_after_a_slowdown(rt: Sim, limit: Duration, patience: Patience) ->
         Ok(endpoint.concurrency_limit(&limiter.max_wait(limit / 2)?))
     });
     let endpoints = endpoints.max_wait(limit / 5).timeout(limit).build(&rt).unwrap();
-    let policy = Policy::builder(&rt).retry(Retry::builder().build().unwrap()).build().unwrap();
+    let policy =
+        Policy::builder(&rt).retry(Retry::builder().any_error().build().unwrap()).build().unwrap();
     let client = Arc::new((endpoints, policy));
 
     let start = rt.now();

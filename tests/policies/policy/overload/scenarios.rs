@@ -125,7 +125,7 @@ fn a_breaker_opens_if_the_service_behind_a_full_queue_hangs() {
         let breaker = CircuitBreaker::builder(&rt).build().unwrap();
         let policy = Policy::builder(&rt)
             .deadline(ms(5_000))
-            .retry(Retry::builder().build().unwrap())
+            .retry(Retry::builder().any_error().build().unwrap())
             .breaker(&breaker)
             .concurrency_limit(&ConcurrencyLimiter::new(&rt, 4).unwrap())
             .timeout(ms(1_000));

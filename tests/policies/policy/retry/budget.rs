@@ -27,7 +27,8 @@ async fn callers_share_it<R: Runtime>(rt: R) {
         .map(|_| {
             let (rt, budget) = (rt.clone(), budget.clone());
             rt.clone().spawn(async move {
-                let retry = Retry::constant(Duration::ZERO).max_attempts(9).budget(&budget);
+                let retry =
+                    Retry::constant(Duration::ZERO).max_attempts(9).any_error().budget(&budget);
                 let retry = retry.build().expect("valid settings");
                 let failed = retry.run(&rt, async |_: Attempt| Err::<(), _>(())).await;
                 let failed = failed.expect_err("the call should fail");
@@ -74,7 +75,8 @@ fn retries_in_an_outage_stay_within_the_ratio() {
         Sim::explore(Explore::new().seeds(seed..seed + 1), move |rt| async move {
             let budget = RetryBudget::builder(ratio).max_saved(10_000).build().unwrap();
             let asked = Arc::new(AtomicU64::new(0));
-            let retry = Retry::exponential(ms(100)).jitter(Jitter::Full).max_attempts(5);
+            let retry =
+                Retry::exponential(ms(100)).jitter(Jitter::Full).max_attempts(5).any_error();
             let retry = retry.budget(&budget).build().unwrap();
             let callers: Vec<_> = (0..CALLERS)
                 .map(|_| {

@@ -18,7 +18,7 @@ on_every_runtime!(seeds = 3; a_successful_first_attempt_never_calls_the_runtime)
 async fn a_successful_first_attempt_never_calls_the_runtime<R: Runtime>(rt: R) {
     let rt = Probe::new(&rt);
     let budget = RetryBudget::builder(0.1).min_per_second(1).build().expect("valid settings");
-    let retry = Retry::exponential(ms(1)).max_time(ms(1)).budget(&budget);
+    let retry = Retry::exponential(ms(1)).max_time(ms(1)).any_error().budget(&budget);
     let retry = retry.build().expect("valid settings");
     for _ in 0..100 {
         assert_eq!(retry.run(&rt, async |_: Attempt| Ok::<_, ()>(1)).await, Ok(1));
@@ -34,7 +34,7 @@ async fn a_successful_first_attempt_never_calls_the_runtime<R: Runtime>(rt: R) {
 /// Counts the allocations of a call whose first attempt succeeds, or is pending, fails, and is followed
 /// by a backoff.
 fn allocations<R: Runtime>(rt: &R, fails: bool) -> u64 {
-    let retry = Retry::constant(LONG).build().expect("valid settings");
+    let retry = Retry::constant(LONG).any_error().build().expect("valid settings");
     let once = || {
         let mut run = pin!(retry.run(rt, async move |_: Attempt| {
             if fails {

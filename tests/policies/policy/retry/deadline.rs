@@ -15,7 +15,7 @@ on_every_runtime!(seeds = 10; it_stops_immediately_if_the_next_attempt_would_be_
 const MINUTE: Duration = Duration::from_secs(60);
 
 async fn it_stops_immediately_if_the_next_attempt_would_be_too_late<R: Runtime>(rt: R) {
-    let retry = Retry::constant(MINUTE).build().expect("valid settings");
+    let retry = Retry::constant(MINUTE).any_error().build().expect("valid settings");
     let request = Deadline::after(&rt, MINUTE / 2);
     // A task inherits it.
     let task = request.run(&rt, async {
@@ -35,7 +35,7 @@ async fn it_stops_immediately_if_the_next_attempt_would_be_too_late<R: Runtime>(
 #[test]
 fn it_retries_until_a_backoff_would_pass_the_deadline() {
     Sim::run(0, |rt| async move {
-        let retry = Retry::exponential(SECOND).unlimited_attempts().build().unwrap();
+        let retry = Retry::exponential(SECOND).unlimited_attempts().any_error().build().unwrap();
         let failing = retry.run(&rt, async |_: Attempt| Err::<(), _>("down"));
         // Attempts at 0, 1, 3, 7; the next would be at 15.
         let error = Deadline::after(&rt, 10 * SECOND).run(&rt, failing).await;
@@ -49,7 +49,7 @@ fn it_retries_until_a_backoff_would_pass_the_deadline() {
 fn an_attempt_that_would_begin_at_the_deadline_comes_too_late() {
     Sim::run(0, |rt| async move {
         for (left, attempts) in [(ms(2_000), 2), (ms(2_001), 3)] {
-            let retry = Retry::constant(SECOND).build().unwrap();
+            let retry = Retry::constant(SECOND).any_error().build().unwrap();
             let failing = retry.run(&rt, async |_: Attempt| Err::<(), _>(()));
             let error = Deadline::after(&rt, left).run(&rt, failing).await;
             assert_eq!(

@@ -40,8 +40,11 @@ impl Listener for Journal {
 
 async fn a_listener_receives_each_attempt_and_its_verdict<R: Runtime>(rt: R) {
     let journal = Journal::default();
-    let retry =
-        Retry::exponential(ms(1)).listener(journal.clone()).build().expect("valid settings");
+    let retry = Retry::exponential(ms(1))
+        .listener(journal.clone())
+        .any_error()
+        .build()
+        .expect("valid settings");
     let down = retry.run(&rt, async |_: Attempt| Err::<(), _>("down")).await;
     assert_eq!(down.expect_err("the call should fail").reason, GaveUp::Attempts);
     let up = retry.run(&rt, async |_: Attempt| Ok::<_, ()>("up")).await;
@@ -65,6 +68,7 @@ fn a_panicking_listener_is_contained() {
     Sim::run(0, |rt| async move {
         let retry = Retry::constant(SECOND)
             .listener(|event: &PolicyEvent| panic!("on purpose, at {event:?}"))
+            .any_error()
             .build()
             .unwrap();
         let answer = retry.run(&rt, async |attempt: Attempt| match attempt.number() {
@@ -84,6 +88,7 @@ fn a_listener_may_reenter() {
         let retry = Retry::constant(Duration::ZERO)
             .budget(&budget)
             .listener(move |_: &PolicyEvent| heard.deposit())
+            .any_error()
             .build()
             .unwrap();
         let error = retry.run(&rt, async |_: Attempt| Err::<(), _>(())).await.unwrap_err();

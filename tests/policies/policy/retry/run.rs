@@ -24,7 +24,7 @@ on_every_runtime!(seeds = 10;
 );
 
 async fn it_tries_until_it_succeeds<R: Runtime>(rt: R) {
-    let retry = Retry::constant(ms(1)).max_attempts(5).build().expect("valid settings");
+    let retry = Retry::constant(ms(1)).max_attempts(5).any_error().build().expect("valid settings");
     let answer = retry.run(&rt, async |attempt: Attempt| match attempt.number() {
         1..=3 => Err("busy"),
         number => Ok(number),
@@ -33,7 +33,7 @@ async fn it_tries_until_it_succeeds<R: Runtime>(rt: R) {
 }
 
 async fn it_waits_before_each_further_attempt<R: Runtime>(rt: R) {
-    let retry = Retry::exponential(ms(2)).build().expect("valid settings");
+    let retry = Retry::exponential(ms(2)).any_error().build().expect("valid settings");
     let begun = rt.now();
     let error = retry.run(&rt, async |_: Attempt| Err::<(), _>("down")).await;
     let error = error.expect_err("the call should fail");
@@ -52,7 +52,7 @@ async fn a_captured_arc_is_shared_by_all_attempts<R: Runtime>(rt: R) {
     }
 
     let db = Arc::new(Database(AtomicU32::new(0)));
-    let retry = Retry::constant(Duration::ZERO).build().expect("valid settings");
+    let retry = Retry::constant(Duration::ZERO).any_error().build().expect("valid settings");
     let name = String::from("ada");
     let captured = Arc::clone(&db);
     let answer = retry.run(&rt, async move |_: Attempt| captured.look_up(&name).await);
@@ -62,7 +62,7 @@ async fn a_captured_arc_is_shared_by_all_attempts<R: Runtime>(rt: R) {
 
 async fn a_wrapped_function_is_tried_again<R: Runtime>(rt: R) {
     let calls = Arc::new(AtomicU32::new(0));
-    let retry = Retry::constant(ms(1)).build().expect("valid settings");
+    let retry = Retry::constant(ms(1)).any_error().build().expect("valid settings");
     let counted = Arc::clone(&calls);
     let half = retry.wrap(&rt, async move |n: u32| {
         counted.fetch_add(1, Ordering::SeqCst);
@@ -76,7 +76,7 @@ async fn a_wrapped_function_is_tried_again<R: Runtime>(rt: R) {
         Err("odd")
     );
     assert_eq!(calls.load(Ordering::SeqCst), 1 + 3);
-    let twice = Retry::constant(ms(1)).max_attempts(2).build().expect("valid settings");
+    let twice = Retry::constant(ms(1)).max_attempts(2).any_error().build().expect("valid settings");
     assert_eq!(twice.wrap(&rt, half)(7).await.expect_err("the call should fail").attempts, 2);
     assert_eq!(calls.load(Ordering::SeqCst), 1 + 3 + 6);
 }
@@ -86,7 +86,7 @@ async fn dropping_it_drops_the_attempt_and_ends_it<R: Runtime>(rt: R) {
     let task = rt.spawn({
         let (rt, held, calls) = (rt.clone(), held.clone(), Arc::clone(&calls));
         async move {
-            let retry = Retry::constant(ms(1)).build().expect("valid settings");
+            let retry = Retry::constant(ms(1)).any_error().build().expect("valid settings");
             let never = retry.run(&rt, async move |_: Attempt| {
                 let _alive = held.enter();
                 calls.fetch_add(1, Ordering::SeqCst);
@@ -128,7 +128,7 @@ where
 #[test]
 fn the_guides_delays() {
     const GUIDE: RetryBuilder = Retry::exponential(SECOND).max_attempts(3);
-    let (made, error) = attempts(GUIDE.build().unwrap(), |_| "down");
+    let (made, error) = attempts(GUIDE.any_error().build().unwrap(), |_| "down");
     assert_eq!(made, [0, 1_000, 3_000]);
     assert_eq!((error.attempts, error.elapsed), (3, 3 * SECOND));
     assert_eq!(error.to_string(), "failed after 3 attempts in 3s (attempt limit reached): down");
@@ -186,7 +186,7 @@ fn only_retryable_errors_are_retried_after_their_delay() {
 
 #[test]
 fn one_attempt_means_no_retry() {
-    let once = Retry::exponential(SECOND).max_attempts(1).build().unwrap();
+    let once = Retry::exponential(SECOND).max_attempts(1).any_error().build().unwrap();
     let (made, error) = attempts(once, |_| ());
     assert_eq!((made, error.attempts, error.elapsed), (vec![0], 1, Duration::ZERO));
 }
@@ -194,7 +194,7 @@ fn one_attempt_means_no_retry() {
 #[test]
 fn a_time_limit_covers_all_attempts() {
     let until = |time| {
-        let retry = Retry::constant(SECOND).unlimited_attempts().max_time(time);
+        let retry = Retry::constant(SECOND).unlimited_attempts().max_time(time).any_error();
         attempts(retry.build().unwrap(), |_| ())
     };
     // The last attempt may begin just at the end of the time.
@@ -213,7 +213,7 @@ fn a_time_limit_covers_all_attempts() {
 #[test]
 fn the_time_limit_includes_the_attempts_themselves() {
     Sim::run(0, |rt| async move {
-        let retry = Retry::constant(ms(100)).unlimited_attempts().max_time(SECOND);
+        let retry = Retry::constant(ms(100)).unlimited_attempts().max_time(SECOND).any_error();
         let retry = retry.build().unwrap();
         let slow = rt.clone();
         let error = retry
@@ -232,8 +232,11 @@ fn the_time_limit_includes_the_attempts_themselves() {
 fn jitter_comes_from_the_runtime_and_stays_in_bounds() {
     let spread = |seed, jitter| {
         Sim::run(seed, |rt| async move {
-            let retry =
-                Retry::constant(SECOND).max_delay(3 * SECOND).jitter(jitter).max_attempts(2);
+            let retry = Retry::constant(SECOND)
+                .max_delay(3 * SECOND)
+                .jitter(jitter)
+                .max_attempts(2)
+                .any_error();
             let retry = retry.build().unwrap();
             retry.run(&rt, async |_: Attempt| Err::<(), _>(())).await.unwrap_err().elapsed
         })
@@ -253,7 +256,7 @@ fn jitter_comes_from_the_runtime_and_stays_in_bounds() {
 #[test]
 fn a_panic_affects_only_its_own_call() {
     Sim::run(0, |rt| async move {
-        let retry = Retry::constant(ms(1)).build().unwrap();
+        let retry = Retry::constant(ms(1)).any_error().build().unwrap();
         let call = |panics: bool| {
             retry.run(&rt, async move |attempt: Attempt| {
                 assert!(!(panics && attempt.number() == 2), "on purpose");
@@ -273,7 +276,7 @@ fn its_future_is_send_and_its_size_is_that_of_the_attempt() {
     const fn is_send<T: Send>(_: &T) {}
 
     Sim::run(0, |rt| async move {
-        let retry = Retry::constant(ms(1)).build().unwrap();
+        let retry = Retry::constant(ms(1)).any_error().build().unwrap();
         let attempt = async |_: Attempt| {
             let kilobyte = [0_u8; 1_024];
             std::future::pending::<()>().await;

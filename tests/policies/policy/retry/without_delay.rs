@@ -19,7 +19,7 @@ const AT_ONCE: RetryBuilder = Retry::constant(Duration::ZERO);
 
 async fn no_delay_needs_no_timer<R: Runtime>(rt: R) {
     let rt = Probe::new(&rt);
-    let retry = AT_ONCE.max_attempts(100).build().expect("valid settings");
+    let retry = AT_ONCE.max_attempts(100).any_error().build().expect("valid settings");
     let policy = Policy::with_runtime(&rt).retry(retry.clone()).build().expect("valid settings");
     let asked = Retry::constant(ms(1)).max_attempts(100).classify(|()| Verdict::After(ms(0)));
     let asked = asked.build().expect("valid settings");
@@ -44,7 +44,7 @@ async fn other_tasks_run_between_attempts<R: Runtime>(rt: R) {
     let flag = Arc::clone(&is_set);
     let other = rt.spawn(async move { flag.store(true, Ordering::SeqCst) });
     // On one thread, the task can set the flag only if the retry yields.
-    let retry = AT_ONCE.unlimited_attempts().build().expect("valid settings");
+    let retry = AT_ONCE.unlimited_attempts().any_error().build().expect("valid settings");
     let is_seen = async move |_: Attempt| is_set.load(Ordering::SeqCst).then_some(()).ok_or(());
     assert_eq!(retry.run(&rt, is_seen).await, Ok(()));
     other.await.expect("the task should finish");

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures::stream::{self, BoxStream, StreamExt};
-use mtaio::policy::{BoxPolicy, Endpoints, PolicyError, PolicyStream, Retry};
+use mtaio::policy::{Always, BoxPolicy, Endpoints, PolicyError, PolicyStream, Retry};
 use mtaio::{DynRuntime, Runtime, RuntimeExt};
 use mtaio_test::{Census, ms};
 
@@ -98,8 +98,8 @@ impl Server {
     }
 }
 
-fn retry() -> Retry {
-    Retry::constant(ms(10)).max_attempts(4).build().unwrap()
+fn retry() -> Retry<Always> {
+    Retry::constant(ms(10)).max_attempts(4).any_error().build().unwrap()
 }
 
 /// Reads a reply to its end without dropping it, and returns its items and its error.

@@ -30,7 +30,10 @@ async fn ship(
     let shipper = pipeline::<anyhow::Error>()
         .batch_each(Batch::size(4).within(ms(100)), write)
         .by_key(usize::MAX, |n| n % 2)
-        .retry(rt, Retry::constant(ms(10)).max_attempts(2).build().expect("valid settings"))
+        .retry(
+            rt,
+            Retry::constant(ms(10)).max_attempts(2).any_error().build().expect("valid settings"),
+        )
         .build()
         .expect("valid settings");
 

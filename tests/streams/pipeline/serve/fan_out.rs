@@ -43,7 +43,10 @@ async fn ingest(rt: Sim, queue: Queue, stored: Stored, stop: CancellationToken) 
         .map_async(Parallel::ordered(2).lookahead(4), read)
         .batch_each(Batch::size(2).within(ms(2)).concurrency(2), write)
         .by_key(2, |(file, _)| file % 3)
-        .retry(&rt, Retry::constant(ms(1)).max_attempts(2).build().expect("valid settings"))
+        .retry(
+            &rt,
+            Retry::constant(ms(1)).max_attempts(2).any_error().build().expect("valid settings"),
+        )
         .build()
         .expect("valid settings");
 

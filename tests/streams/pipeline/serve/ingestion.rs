@@ -47,7 +47,10 @@ async fn ship<R: Runtime>(rt: R, stop_after: Option<u64>) -> usize {
         .batch_each(Batch::size(3).within(ms(2)), write)
         .max_weight(10, |n| *n as usize)
         .by_key(2, |n| n / 2 % 3)
-        .retry(&rt, Retry::constant(ms(1)).max_attempts(2).build().expect("valid settings"))
+        .retry(
+            &rt,
+            Retry::constant(ms(1)).max_attempts(2).any_error().build().expect("valid settings"),
+        )
         .try_dead_letter(sink)
         .then(async move |()| {
             clock.sleep(ms(1)).await;

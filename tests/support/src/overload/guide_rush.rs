@@ -56,7 +56,7 @@ fn policy(rt: &Sim, patience: Patience) -> Result<BoxPolicy<Duration, Unavailabl
 
     let policy = Policy::builder(rt)
         .deadline(deadline * SECOND)
-        .retry(Retry::builder().max_attempts(4).build()?)
+        .retry(Retry::builder().max_attempts(4).any_error().build()?)
         .breaker(&CircuitBreaker::builder(rt).build()?)
         .concurrency_limit(&concurrency)
         .rate_limit(&rate)

@@ -53,6 +53,14 @@ pub enum Excess {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Unavailable;
 
+impl std::fmt::Display for Unavailable {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("unavailable")
+    }
+}
+
+impl std::error::Error for Unavailable {}
+
 impl Profile {
     pub const fn new(workers: u32, mean_millis: u64, shape: Shape) -> Self {
         let mean = Duration::from_millis(mean_millis);
