@@ -17,7 +17,7 @@ const FIRST_PINNED: u64 = 10_000;
 /// The services that have shown a fault, or that the docs describe. Add one for each fix.
 const PINNED: [Service; 4] = [FLAPPING, FEW_SLOW_CALLS, LONG_SLOWDOWN, LONG_SLOWDOWN_WITH_MISSES];
 
-/// A dip that ends early, because a slowdown has passed, leaves the limit too low.
+/// A dip that ends early, because a slowdown has passed, must not leave the limit too low.
 const FLAPPING: Service = Service {
     workers: 32,
     millis: 100,

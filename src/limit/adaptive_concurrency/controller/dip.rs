@@ -148,6 +148,12 @@ impl Dip {
         (throughput * baseline.mean).min(MAX_GAIN * self.load)
     }
 
+    /// Whether the service now completes more calls than at any earlier point of the dip. Draining a
+    /// queue can't cause that, so the calls themselves have become faster.
+    pub(super) fn has_throughput_risen(&self, reading: &Reading) -> bool {
+        reading.load / reading.latency.mean > self.throughput
+    }
+
     /// Whether `limit` is suspiciously low. The latency may have fallen because a slowdown has
     /// ended, which makes the capacity look too low.
     pub(super) fn has_cut_too_deep(&self, limit: f64) -> bool {
