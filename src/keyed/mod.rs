@@ -11,7 +11,7 @@
 //!     .build(|rt, _host| CircuitBreaker::builder(rt).build())?;
 //!
 //! let call = async { Ok::<_, std::io::Error>(200) };
-//! assert_eq!(breakers.get("api.example.com").run(call).await.unwrap(), 200);
+//! assert_eq!(breakers.get("api.example.com")?.run(call).await.unwrap(), 200);
 //! # Ok::<(), mtaio::ConfigError>(())
 //! # }).unwrap();
 //! ```

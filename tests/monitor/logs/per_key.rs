@@ -21,7 +21,7 @@ fn a_component_that_cannot_be_built_is_logged_once_a_minute_with_its_cause() {
     let (lines, _) = logged(async |rt: Sim| {
         let quotas = quotas(&rt, 10);
         for _second in 0..150 {
-            assert_eq!(quotas.get(CANARY).limit(), 5);
+            assert!(quotas.get(CANARY).is_err());
             rt.sleep(ms(1_000)).await;
         }
     });
@@ -39,7 +39,7 @@ fn keys_beyond_the_limit_share_a_component_without_a_warning() {
     let (lines, _) = logged(async |rt: Sim| {
         let quotas = quotas(&rt, 1);
         for tenant in ["acme", "globex", "initech"] {
-            assert_eq!(quotas.get(tenant).limit(), 5);
+            assert_eq!(quotas.get(tenant).unwrap().limit(), 5);
         }
     });
     assert_eq!(lines, [""; 0]);

@@ -28,7 +28,7 @@ fn numbered<R: Runtime>(rt: &R, max_keys: usize) -> PerKey<String, usize> {
 async fn sweep<R: Runtime, T>(rt: &R, parts: &PerKey<String, T>) -> usize {
     for _ in 0..50 {
         rt.sleep(ms(5)).await;
-        parts.get("live");
+        parts.get("live").unwrap();
     }
     parts.len()
 }
@@ -36,8 +36,11 @@ async fn sweep<R: Runtime, T>(rt: &R, parts: &PerKey<String, T>) -> usize {
 async fn a_key_keeps_its_component<R: Runtime>(rt: R) {
     let parts = numbered(&rt, 100);
     assert!(parts.is_empty());
-    assert_eq!((*parts.get("ada"), *parts.get("bob"), *parts.get("ada")), (1, 2, 1));
-    assert_eq!(parts.get("bob").key().unwrap(), "bob");
+    assert_eq!(
+        (*parts.get("ada").unwrap(), *parts.get("bob").unwrap(), *parts.get("ada").unwrap()),
+        (1, 2, 1)
+    );
+    assert_eq!(parts.get("bob").unwrap().key().unwrap(), "bob");
     let mut all: Vec<_> = parts.clone().all_parts().iter().skip(1).map(|part| **part).collect();
     all.sort_unstable();
     assert_eq!((all, parts.len()), (vec![1, 2], 2));
@@ -45,31 +48,39 @@ async fn a_key_keeps_its_component<R: Runtime>(rt: R) {
 
 async fn idle_keys_are_evicted_unless_they_are_in_use<R: Runtime>(rt: R) {
     let parts = numbered(&rt, 100);
-    let held = parts.get("held");
-    parts.get("idle");
+    let held = parts.get("held").unwrap();
+    parts.get("idle").unwrap();
     assert_eq!(sweep(&rt, &parts).await, 2);
-    assert_eq!(*parts.get("held"), *held);
+    assert_eq!(*parts.get("held").unwrap(), *held);
     // Its idle time counts from when it was last held.
     drop(held);
-    parts.get("held");
+    parts.get("held").unwrap();
     assert_eq!(parts.len(), 2);
     assert_eq!(sweep(&rt, &parts).await, 1);
 }
 
 async fn keys_beyond_the_limit_share_a_component<R: Runtime>(rt: R) {
     let parts = numbered(&rt, 2);
-    assert_eq!([*parts.get("a"), *parts.get("b"), *parts.get("c"), *parts.get("d")], [1, 2, 0, 0]);
-    assert_eq!((parts.get("c").key(), parts.len()), (None, 2));
-    assert_eq!(*parts.get("a"), 1, "existing keys should keep their component");
+    assert_eq!(
+        [
+            *parts.get("a").unwrap(),
+            *parts.get("b").unwrap(),
+            *parts.get("c").unwrap(),
+            *parts.get("d").unwrap()
+        ],
+        [1, 2, 0, 0]
+    );
+    assert_eq!((parts.get("c").unwrap().key(), parts.len()), (None, 2));
+    assert_eq!(*parts.get("a").unwrap(), 1, "existing keys should keep their component");
     sweep(&rt, &parts).await;
-    assert_ne!(*parts.get("c"), 0, "idle keys should be evicted");
+    assert_ne!(*parts.get("c").unwrap(), 0, "idle keys should be evicted");
 }
 
 async fn tasks_share_the_component_of_a_key<R: Runtime>(rt: R) {
     let parts = numbered(&rt, 100);
     let tasks = [0; 8].map(|_| {
         let parts = parts.clone();
-        rt.spawn(async move { parts.get("one") })
+        rt.spawn(async move { parts.get("one").unwrap() })
     });
     let mut first = None;
     for task in tasks {
@@ -98,27 +109,30 @@ async fn components_in_use_are_not_evicted<R: Runtime>(rt: R) {
     });
     let permits = per_key(&rt, |rt| ConcurrencyLimiter::new(rt, 1));
     let rates = per_key(&rt, |rt| RateLimiter::new(rt, Rate::per_day(1)?, 1));
-    assert!(breakers.get("used").run(async { Err::<(), _>(()) }).await.is_err());
-    assert!(policies.get("used").run(async |_| Err(())).await.is_err());
-    let permit = permits.get("used").try_acquire_owned().unwrap();
-    let queue = (*permits.get("used")).clone();
+    assert!(breakers.get("used").unwrap().run(async { Err::<(), _>(()) }).await.is_err());
+    assert!(policies.get("used").unwrap().run(async |_| Err(())).await.is_err());
+    let permit = permits.get("used").unwrap().try_acquire_owned().unwrap();
+    let queue = (*permits.get("used").unwrap()).clone();
     let waiting = rt.spawn(async move { queue.acquire().await.map(drop) });
-    rates.get("used").try_acquire().unwrap();
+    rates.get("used").unwrap().try_acquire().unwrap();
 
     let keys = async || {
         for _ in 0..50 {
             rt.sleep(ms(5)).await;
-            let _live = (breakers.get("live"), policies.get("live"));
-            let _live = (permits.get("live"), rates.get("live"));
+            let _live = (breakers.get("live").unwrap(), policies.get("live").unwrap());
+            let _live = (permits.get("live").unwrap(), rates.get("live").unwrap());
         }
         [breakers.len(), policies.len(), permits.len(), rates.len()]
     };
     assert_eq!(keys().await, [2; 4]);
-    assert_eq!(breakers.get("used").state(), BreakerState::Open);
-    assert!(matches!(policies.get("used").run(async |_| Ok(())).await, Err(PolicyError::Open(_))));
-    assert!(rates.get("used").try_acquire().is_err());
+    assert_eq!(breakers.get("used").unwrap().state(), BreakerState::Open);
+    assert!(matches!(
+        policies.get("used").unwrap().run(async |_| Ok(())).await,
+        Err(PolicyError::Open(_))
+    ));
+    assert!(rates.get("used").unwrap().try_acquire().is_err());
 
-    breakers.get("used").reset();
+    breakers.get("used").unwrap().reset();
     drop(permit);
     waiting.await.unwrap().unwrap();
     assert_eq!(keys().await, [1, 2, 1, 2]);
@@ -141,7 +155,7 @@ fn an_open_breaker_is_evicted_once_it_would_admit_a_probe() {
         let config = BreakerConfig::new().window(1).open_for(Duration::from_secs(60));
         let breakers =
             per_key(&rt, move |rt| CircuitBreaker::with_runtime(&DynRuntime::new(rt), config));
-        breakers.get("down").try_begin().unwrap().failure();
+        breakers.get("down").unwrap().try_begin().unwrap().failure();
         rt.sleep(Duration::from_secs(59)).await;
         assert_eq!(sweep(&rt, &breakers).await, 2);
         rt.sleep(Duration::from_secs(1)).await;
@@ -157,23 +171,28 @@ fn a_policy_is_not_evicted_until_its_own_bucket_is_full() {
             let rate = RateLimiter::new(rt, Rate::per_day(1)?, 1)?;
             Policy::builder(rt).rate_limit(&rate).build()
         });
-        own.get("used").run(async |_| Ok::<_, ()>(())).await.unwrap();
+        own.get("used").unwrap().run(async |_| Ok::<_, ()>(())).await.unwrap();
         assert_eq!(sweep(&rt, &own).await, 2);
 
         let rate = RateLimiter::new(&rt, Rate::per_day(1).unwrap(), 1).unwrap();
         let shared = per_key(&rt, move |rt| Policy::builder(rt).rate_limit(&rate).build());
-        shared.get("used").run(async |_| Ok::<_, ()>(())).await.unwrap();
+        shared.get("used").unwrap().run(async |_| Ok::<_, ()>(())).await.unwrap();
         assert_eq!(sweep(&rt, &shared).await, 1);
     });
 }
 
 #[test]
-fn a_failed_constructor_falls_back_to_the_shared_component() {
+fn a_key_whose_component_cannot_be_built_gets_the_error() {
     Sim::run(0, |rt| async move {
         let limits = PerKey::<u32, _>::builder(&rt)
             .build(|rt, limit| ConcurrencyLimiter::new(rt, limit.copied().unwrap_or(7)))
             .unwrap();
-        assert_eq!((limits.get(&3).limit(), limits.get(&0).limit()), (3, 7));
+        assert_eq!(limits.get(&3).unwrap().limit(), 3);
+        for _ in 0..100 {
+            assert_eq!(limits.get(&0).unwrap_err().field(), "limit");
+        }
+        assert_eq!(limits.len(), 1);
+
         let refused = PerKey::<u32, _>::builder(&rt)
             .build_with(|(): &()| false, |_, _| Err(ConfigError::new("limit", "0", "1 or more")));
         assert_eq!(refused.unwrap_err().field(), "limit");
@@ -184,8 +203,8 @@ fn a_failed_constructor_falls_back_to_the_shared_component() {
 fn a_known_key_costs_no_allocation() {
     Sim::run(0, |rt| async move {
         let parts = numbered(&rt, 100);
-        parts.get("ada");
-        assert_eq!(measure(|| drop(parts.get("ada"))).count_total, 0);
+        parts.get("ada").unwrap();
+        assert_eq!(measure(|| drop(parts.get("ada").unwrap())).count_total, 0);
     });
 }
 
@@ -205,7 +224,7 @@ fn keys_that_come_and_go_leave_no_memory_behind() {
             taken += measure(|| {
                 for _ in 0..1_000 {
                     key += 1;
-                    parts.get(&key);
+                    parts.get(&key).unwrap();
                 }
             })
             .bytes_current;
@@ -215,7 +234,7 @@ fn keys_that_come_and_go_leave_no_memory_behind() {
         assert!((20_000..=50_000).contains(&most), "{most} keys");
         for _ in 0..1_000 {
             rt.sleep(ms(20)).await;
-            taken += measure(|| drop(parts.get(&0))).bytes_current;
+            taken += measure(|| drop(parts.get(&0).unwrap())).bytes_current;
         }
         assert_eq!((parts.len(), Arc::strong_count(&shared)), (1, 4));
         assert!(taken < 10_000, "{taken} bytes are left");

@@ -49,7 +49,7 @@ async fn idle<T>(rt: &Sim, parts: &PerKey<String, T>, time: Duration) {
     let end = rt.now() + time;
     while rt.now() < end {
         rt.sleep(Duration::from_secs(5)).await;
-        parts.get("other");
+        parts.get("other").unwrap();
     }
 }
 
@@ -65,7 +65,7 @@ fn keeps_the_quota<T: InUse + 'static>(make: Make<T>, call: impl AsyncFn(&Sim, &
         let mut admitted = 0;
         for _ in 0..4 {
             for _ in 0..110 {
-                admitted += u32::from(call(&rt, &tenants.get("ada")).await);
+                admitted += u32::from(call(&rt, &tenants.get("ada").unwrap()).await);
             }
             idle(&rt, &tenants, 15 * MINUTE).await;
         }
@@ -149,12 +149,12 @@ fn a_retry_after_of_an_hour_is_kept() {
         Sim::run(0, async |rt| {
             let tenants = per_key(&rt, make);
             let busy = async |_| Err(RetryAfter::new(60 * MINUTE, "status 429"));
-            tenants.get("ada").run(busy).await.unwrap_err();
+            tenants.get("ada").unwrap().run(busy).await.unwrap_err();
 
             idle(&rt, &tenants, 59 * MINUTE).await;
-            assert!(!is_admitted(&rt, &tenants.get("ada")).await);
+            assert!(!is_admitted(&rt, &tenants.get("ada").unwrap()).await);
             idle(&rt, &tenants, 2 * MINUTE).await;
-            assert!(is_admitted(&rt, &tenants.get("ada")).await);
+            assert!(is_admitted(&rt, &tenants.get("ada").unwrap()).await);
         });
     }
 }
@@ -163,9 +163,9 @@ fn a_retry_after_of_an_hour_is_kept() {
 fn a_suspended_limiter_is_kept() {
     Sim::run(0, async |rt| {
         let limiters = per_key(&rt, bucket);
-        limiters.get("ada").suspend_for(60 * MINUTE);
+        limiters.get("ada").unwrap().suspend_for(60 * MINUTE);
         idle(&rt, &limiters, 59 * MINUTE).await;
-        assert!(limiters.get("ada").try_acquire().is_err());
+        assert!(limiters.get("ada").unwrap().try_acquire().is_err());
     });
 }
 
@@ -178,7 +178,7 @@ fn a_quota_is_kept_while_a_stream_is_open() {
             Policy::builder(rt).rate_limit(&quota).pause_on_retry_after(&quota, MAX_PAUSE).build()
         });
         let open = async |_| Ok::<_, Busy>(stream::iter([Ok::<_, Busy>(1), Ok(2)]));
-        let stream = tenants.get("ada").run_stream(open).await.unwrap();
+        let stream = tenants.get("ada").unwrap().run_stream(open).await.unwrap();
 
         idle(&rt, &tenants, 15 * MINUTE).await;
         assert_eq!(tenants.len(), 2);
@@ -194,7 +194,7 @@ fn keys_that_share_a_quota_are_evicted() {
         let shared = quota(&rt).unwrap();
         let tenants = per_key(&rt, move |rt| paused(rt, &shared));
         for tenant in ["ada", "bob"] {
-            assert!(is_admitted(&rt, &tenants.get(tenant)).await);
+            assert!(is_admitted(&rt, &tenants.get(tenant).unwrap()).await);
         }
         idle(&rt, &tenants, 15 * MINUTE).await;
         assert_eq!(tenants.len(), 1);
@@ -214,7 +214,7 @@ fn a_key_whose_quota_is_stored_elsewhere_is_evicted() {
             }
         });
         let tenants = tenants.unwrap();
-        assert!(is_admitted(&rt, &tenants.get("ada")).await);
+        assert!(is_admitted(&rt, &tenants.get("ada").unwrap()).await);
         idle(&rt, &tenants, 15 * MINUTE).await;
         assert_eq!(tenants.len(), 1);
     });

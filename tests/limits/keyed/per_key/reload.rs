@@ -19,7 +19,7 @@ fn a_reload_reaches_the_keys_beyond_the_limit() {
             Policy::builder(rt).settings(&PolicySettings::default(), Always)?.build()
         });
         let tenants = tenants.unwrap();
-        tenants.get("ada");
+        tenants.get("ada").unwrap();
 
         let new = PolicySettings { timeout: Some(ms(50)), retry: None, ..Default::default() };
         for policy in tenants.all_parts() {
@@ -28,7 +28,7 @@ fn a_reload_reaches_the_keys_beyond_the_limit() {
 
         for tenant in ["ada", "bob"] {
             let start = rt.now();
-            tenants.get(tenant).run(|_| pending::<Result<(), ()>>()).await.unwrap_err();
+            tenants.get(tenant).unwrap().run(|_| pending::<Result<(), ()>>()).await.unwrap_err();
             assert_eq!(rt.now() - start, ms(50), "{tenant}");
         }
     });
@@ -53,6 +53,6 @@ fn a_component_that_a_reload_missed_is_created_once_more() {
             },
         );
         let parts = this.get_or_init(|| parts.unwrap());
-        assert_eq!((*parts.get(&7), parts.len()), (1, 1));
+        assert_eq!((*parts.get(&7).unwrap(), parts.len()), (1, 1));
     });
 }

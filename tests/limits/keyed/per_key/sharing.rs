@@ -34,13 +34,13 @@ async fn left_after_idling<T: InUse + 'static>(
     let make = move |_: &_, key: Option<&u32>| Ok(make(key.copied().unwrap_or_default()));
     let tenants = PerKey::<u32, T>::builder(rt).build(make).unwrap();
     for tenant in 0..TENANTS {
-        tenants.get(&tenant);
+        tenants.get(&tenant).unwrap();
     }
 
     // The lookups of another key do the evicting.
     for _ in 0..900 {
         rt.sleep(Duration::from_secs(1)).await;
-        tenants.get(&TENANTS);
+        tenants.get(&TENANTS).unwrap();
     }
     tenants.len() - 1
 }
@@ -102,7 +102,7 @@ fn a_limiter_from_another_map_is_kept_while_its_handle_is_stored() {
             let policies = policies.build_with(|(policy, _)| policy.is_in_use(), {
                 let quotas = quotas.clone();
                 move |rt, route| {
-                    let quota = quotas.get(&route.map_or(0, |_| 1));
+                    let quota = quotas.get(&route.map_or(0, |_| 1)).unwrap();
                     let policy = Policy::builder(rt).rate_limit(&*quota).build()?.into_dyn();
                     Ok((policy, stores_handle.then_some(quota)))
                 }
@@ -111,14 +111,14 @@ fn a_limiter_from_another_map_is_kept_while_its_handle_is_stored() {
 
             // The first route stays in use, while another tenant's lookups evict idle quotas.
             for _ in 0..900 {
-                policies.get(&0);
-                quotas.get(&2);
+                policies.get(&0).unwrap();
+                quotas.get(&2).unwrap();
                 rt.sleep(Duration::from_secs(1)).await;
             }
 
             let mut admitted = 0;
             for route in [0, 1].repeat(20) {
-                let (policy, _) = &*policies.get(&route);
+                let (policy, _) = &*policies.get(&route).unwrap();
                 let call = timeout(&rt, Duration::from_secs(1), policy.run(async |_| Ok(())));
                 admitted += u32::from(matches!(call.await, Ok(Ok(()))));
             }
