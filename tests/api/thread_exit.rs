@@ -46,11 +46,11 @@ fn per_key_evicts_idle_keys() {
         Sim::run(0, async |rt| {
             let limiters = PerKey::<u32, _>::builder(&rt).idle_after(ms(100));
             let limiters = limiters.build(|rt, _| ConcurrencyLimiter::new(rt, 1)).unwrap();
-            drop(limiters.get(&1));
+            drop(limiters.get(&1).unwrap());
 
             for _ in 0..500 {
                 rt.sleep(ms(10)).await;
-                drop(limiters.get(&2));
+                drop(limiters.get(&2).unwrap());
             }
             assert_eq!(limiters.len(), 1);
         });

@@ -77,7 +77,7 @@ fn keys_that_came_and_went_do_not_silence_a_new_label() {
         let page = Page::new(&rt, "shop", &registry).monitor(&monitor);
 
         for host in 0..550 {
-            breakers.get(&format!("host-{host}"));
+            breakers.get(&format!("host-{host}")).unwrap();
             rt.sleep(SECOND * 6).await;
         }
         assert_eq!(monitor.stats().series, 5_000, "the history should be full");

@@ -124,11 +124,11 @@ fn the_first_events_of_a_key_fire() {
         sim(|rt| async move {
             let registry = Registry::with_max_series(max_series).unwrap();
             let hosts = hosts(&rt);
-            let _held = ["a", "b", "c", "d"].map(|host| hosts.get(host));
+            let _held = ["a", "b", "c", "d"].map(|host| hosts.get(host).unwrap());
             registry.watch_per_key("hosts", &hosts, |it| with_stale(it.get())).unwrap();
             let monitor = running(&rt, &registry, STALE, 1_000).await;
 
-            hosts.get(key).add(1_000);
+            hosts.get(key).unwrap().add(1_000);
             assert_eq!(firing(&rt, &monitor).await, [1_000.0], "{key}");
             monitor.shutdown().await;
         });
@@ -141,16 +141,16 @@ fn an_old_key_that_finds_room_in_the_registry_fires_nothing() {
         let registry = Registry::with_max_series(3).unwrap();
         let hosts = hosts(&rt);
         for host in ["a", "b", "c"] {
-            hosts.get(host).inc();
+            hosts.get(host).unwrap().inc();
         }
-        hosts.get("d").add(5_000);
+        hosts.get("d").unwrap().add(5_000);
         registry.watch_per_key("hosts", &hosts, |it| with_stale(it.get())).unwrap();
         let monitor = running(&rt, &registry, STALE, 1_000).await;
         assert!(!registry.render().contains(" 5000"));
 
         // The other keys are idle, so they get evicted.
         for _ in 0..600 {
-            hosts.get("d").inc();
+            hosts.get("d").unwrap().inc();
             rt.sleep(SECOND).await;
         }
         assert!(registry.render().contains(" 5600"));
@@ -165,7 +165,7 @@ fn a_key_that_was_unreadable_fires_nothing() {
     sim(|rt| async move {
         let registry = Registry::new();
         let hosts = hosts(&rt);
-        let host = hosts.get("a");
+        let host = hosts.get("a").unwrap();
         host.add(5_000);
         let clock = rt.clone();
         let locked = rt.now() + SECOND * 5..rt.now() + SECOND * 7;

@@ -37,7 +37,7 @@ async fn the_metrics_of_each_key_come_and_go_with_its_component<R: Runtime>(rt: 
     registry.watch_per_key("clients", &limiters, ConcurrencyLimiter::stats).unwrap();
     assert_eq!(in_use(&registry, None), Some(0.0));
 
-    let parts = [HOSTILE, "b", "c", "d"].map(|key| limiters.get(key));
+    let parts = [HOSTILE, "b", "c", "d"].map(|key| limiters.get(key).unwrap());
     let permits = parts.each_ref().map(|part| part.try_acquire().unwrap());
     assert_eq!(
         (in_use(&registry, Some(HOSTILE)), in_use(&registry, Some("b"))),
@@ -51,7 +51,7 @@ async fn the_metrics_of_each_key_come_and_go_with_its_component<R: Runtime>(rt: 
     drop(permits);
     drop(parts);
     eventually(&rt, "idle keys leave", || {
-        limiters.get("b");
+        limiters.get("b").unwrap();
         in_use(&registry, Some(HOSTILE)).is_none()
     })
     .await;
@@ -68,9 +68,9 @@ fn a_flood_of_keys_displaces_no_metrics() {
         let registry = Registry::with_max_series(4).unwrap();
         let limiters = limiters(&rt, 1_000);
         registry.watch_per_key("clients", &limiters, ConcurrencyLimiter::stats).unwrap();
-        let known = ["x", "y", "z"].map(|key| limiters.get(key));
+        let known = ["x", "y", "z"].map(|key| limiters.get(key).unwrap());
         rt.sleep(ms(1)).await;
-        let flood: Vec<_> = (0..900).map(|key| limiters.get(&format!("a{key}"))).collect();
+        let flood: Vec<_> = (0..900).map(|key| limiters.get(&format!("a{key}")).unwrap()).collect();
         let is_shown = |key| in_use(&registry, Some(key)).is_some();
         assert!(["x", "y", "z"].into_iter().all(is_shown) && !is_shown("a0"));
         assert!(registry.stats().refused >= 900);
@@ -100,13 +100,13 @@ fn a_key_whose_breaker_opens_is_shown_though_there_is_no_room_for_all() {
         });
         let breakers = breakers.unwrap();
         registry.watch_per_key("customers", &breakers, CircuitBreaker::stats).unwrap();
-        (0..50_000).for_each(|key| drop(breakers.get(&key)));
+        (0..50_000).for_each(|key| drop(breakers.get(&key).unwrap()));
         let page = Page::new(&rt, "shop", &registry);
         assert_eq!(page.problems().len(), 0);
 
         for key in [7, 49_999] {
             for _ in 0..30 {
-                let _ = breakers.get(&key).run(async { Err::<(), _>("503") }).await;
+                let _ = breakers.get(&key).unwrap().run(async { Err::<(), _>("503") }).await;
             }
         }
         let is_open = |key: &str| {
@@ -120,8 +120,8 @@ fn a_key_whose_breaker_opens_is_shown_though_there_is_no_room_for_all() {
         let problems: Vec<_> = page.problems().iter().map(ToString::to_string).collect();
         let open = |key| format!("customers {key} is open and rejects calls");
         assert_eq!(problems, [open(49_999), open(7)]);
-        breakers.get(&49_999).reset();
-        breakers.get(&7).reset();
+        breakers.get(&49_999).unwrap().reset();
+        breakers.get(&7).unwrap().reset();
         assert_eq!(page.problems().len(), 0);
     });
 }
@@ -139,7 +139,8 @@ fn a_report_costs_time_proportional_to_its_size() {
             limiter.stats()
         };
         registry.watch_per_key("clients", &limiters, stats).unwrap();
-        let parts: Vec<_> = (0..20_000).map(|key| limiters.get(&key.to_string())).collect();
+        let parts: Vec<_> =
+            (0..20_000).map(|key| limiters.get(&key.to_string()).unwrap()).collect();
         asked.store(0, Ordering::Relaxed);
         let text = registry.render();
         assert!(text.contains("key=\"0\"") && !text.contains("key=\"19999\""));
@@ -168,7 +169,7 @@ fn the_breaker_of_a_policy_from_settings_is_shown_as_one_that_was_made_by_hand()
             (policy.breaker_stats(), counts.clone())
         };
         registry.watch_per_key("customers", &policies, stats).unwrap();
-        let acme = policies.get("acme");
+        let acme = policies.get("acme").unwrap();
         for _ in 0..100 {
             let _ = acme.0.run(async |_: Attempt| Err("503".to_owned())).await;
         }

@@ -7,6 +7,7 @@ use mtaio::RuntimeExt;
 use mtaio::limit::{MAX_PAUSE, Window, WindowLimiter};
 use mtaio::policy::Policy;
 use mtaio_http::ClientLayer;
+use mtaio_http::client::Failure;
 use mtaio_sim::Sim;
 use tower_layer::Layer;
 
@@ -48,4 +49,22 @@ fn an_idle_host_keeps_its_quota() {
 #[test]
 fn an_idle_host_keeps_its_retry_after() {
     assert_eq!(sent(Status(429, vec![("retry-after", "3600".to_owned())])), 1);
+}
+
+#[test]
+fn a_host_whose_policy_cannot_be_built_gets_no_request() {
+    Sim::run(0, async |rt| {
+        let layer = ClientLayer::with_policy(&rt, |rt, host| {
+            let limit = if host == Some("blocked.test") { 0 } else { 100 };
+            let quota = WindowLimiter::new(rt, Window::Sliding(ms(1_000)), limit)?;
+            Policy::builder(rt).rate_limit(&quota).build()
+        });
+        let host = Server::new(&rt, &[Status(200, Vec::new())]);
+        let client = layer.unwrap().layer(host.clone());
+
+        let error = client.send(request(Method::GET, "http://blocked.test/")).await.unwrap_err();
+        assert_eq!(error.policy().failed(), Some(&Failure::Permanent));
+        assert_eq!(host.requests().len(), 0);
+        assert_eq!(client.send(get()).await.unwrap().status(), 200);
+    });
 }

@@ -302,8 +302,8 @@ fn each_key_has_its_own_bucket() {
         // A key that is too long falls back to the shared bucket.
         let long = "x".repeat(257);
         for user in ["ada", "bob", "a:b|c\0\n", "", &long] {
-            per_user.get(user).acquire().await.unwrap();
-            assert!(per_user.get(user).acquire().await.is_err(), "{user:?}");
+            per_user.get(user).unwrap().acquire().await.unwrap();
+            assert!(per_user.get(user).unwrap().acquire().await.is_err(), "{user:?}");
         }
         // One of the keys holds the settings.
         assert_eq!(client.redis.call(&[b"DBSIZE"]), Reply::Integer(6));

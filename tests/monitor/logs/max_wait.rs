@@ -72,7 +72,7 @@ fn the_policies_of_a_per_key_share_one_warning_even_after_evictions() {
                 Ok(Policy::builder(rt).rate_limit(&limiter(rt)).build()?.into_dyn())
             })?;
         for key in [1, 2, 3, 1] {
-            overload(&rt, async || policies.get(&key).run(async |_| Ok(())).await).await;
+            overload(&rt, async || policies.get(&key).unwrap().run(async |_| Ok(())).await).await;
             rt.sleep(ms(10_000)).await;
         }
 

@@ -196,7 +196,7 @@ fn the_policies_of_a_watched_per_key_log_no_key() {
         let registry = Registry::new();
         registry.watch_per_key("tenants", &policies, |policy| policy.breaker_stats()).unwrap();
 
-        let policy = policies.get("secret");
+        let policy = policies.get("secret").unwrap();
         assert!(registry.render().contains("secret"), "the key should be a label");
         fail(&policy).await;
     });

@@ -174,7 +174,7 @@ async fn run(rt: Sim) -> Seen {
     price.set(120.0);
     requests.with(["/cart", "503", "503"]).record_many(0.1, 30);
     requests.with(["/cart", "", "_OTHER"]).record_many(0.1, 10);
-    let acme = customers.get("acme");
+    let acme = customers.get("acme").unwrap();
     for _ in 0..30 {
         let _ = acme.run(async { Err::<(), _>("503") }).await;
     }

@@ -1,6 +1,7 @@
 //! Deliveries to hosts that hang, fail or are slow.
 
 use futures::future::join_all;
+use mtaio::policy::PolicyError;
 use mtaio_tokio::StrictTokio;
 use tokio::time::{Instant, sleep};
 
@@ -41,7 +42,7 @@ async fn a_host_that_hangs_or_fails_is_cut_off_until_it_recovers() {
 
             assert_eq!(finish(backlog).await, 0);
             finish(async {
-                while !matches!(deliver(&hosts, "bad").await, Err(PolicyError::Open(_))) {
+                while !deliver(&hosts, "bad").await.is_err_and(is_open) {
                     sleep(SECOND / 10).await;
                 }
             })
@@ -162,6 +163,10 @@ async fn a_hang_opens_the_breaker_although_callers_leave_first() {
         BAD.recover();
         impatient(MINUTE, call).await.assert_served(10 * SECOND..);
     }
+}
+
+fn is_open(error: anyhow::Error) -> bool {
+    matches!(error.downcast(), Ok(PolicyError::<io::Error>::Open(_)))
 }
 
 /// Starts the deliveries immediately. The future returns how many have succeeded.

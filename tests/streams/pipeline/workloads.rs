@@ -120,7 +120,7 @@ fn a_breaker_per_tenant_isolates_a_stuck_tenant_until_it_recovers() {
         let write = async move |lines: Vec<Line>| {
             let request = timeout(&clock, 5 * SECOND, write_or_hang(&clock, &lines, begun));
             let request = async { request.await.map_err(|late| late.to_string())? };
-            let delays = breakers.get(&lines[0].tenant).run(request).await;
+            let delays = breakers.get(&lines[0].tenant).unwrap().run(request).await;
             delays.map(|delays| (lines[0].tenant, delays)).map_err(|error| error.to_string())
         };
         let shipper = pipeline::<String>()

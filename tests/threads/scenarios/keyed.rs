@@ -9,7 +9,7 @@ fn callers_with_the_same_key_share_one_component() {
             .max_keys(2)
             .build(|rt, _| ConcurrencyLimiter::new(rt, 1))?;
 
-        let permits = on_threads([(); 2], async |()| limiters.get(&1).try_acquire_owned());
+        let permits = on_threads([(); 2], async |()| limiters.get(&1).unwrap().try_acquire_owned());
         assert_eq!(permits.iter().flatten().count(), 1);
         assert_eq!(limiters.len(), 1);
         Ok(())

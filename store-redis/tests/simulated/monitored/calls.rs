@@ -102,7 +102,7 @@ pub(super) async fn hosts(service: &Service) {
         let is_down = service.has(Outage::NewHostDown);
         let host = if is_down { "down".to_owned() } else { format!("host-{}", round / 4) };
         let reply = async { if is_down { Err("503") } else { Ok(()) } };
-        let result = breakers.get(&host).run(reply).await;
+        let result = breakers.get(&host).unwrap().run(reply).await;
 
         match result {
             Ok(()) => {
