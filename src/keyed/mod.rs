@@ -39,4 +39,4 @@ pub use self::in_use::InUse;
 pub use self::order::Notice;
 pub use self::per_key::{KeyPart, PerKey};
 #[doc(hidden)]
-pub use crate::sync::owns_all_handles;
+pub use crate::sync::{count_handle, owns_all_handles};

@@ -1,5 +1,6 @@
 //! `PerKey`.
 
+mod clones;
 mod lookups;
 mod quotas;
 mod reload;

@@ -8,8 +8,7 @@ use std::time::Duration;
 use futures_util::stream;
 use mtaio::keyed::{InUse, PerKey};
 use mtaio::limit::{KeyedRateLimiter, MAX_PAUSE, Rate, RateLimiter};
-use mtaio::policy::{DynPolicy, Policy, Stage};
-use mtaio::time::timeout;
+use mtaio::policy::{Policy, Stage};
 use mtaio::{RetryAfter, RuntimeExt};
 use mtaio_sim::Sim;
 
@@ -89,42 +88,4 @@ fn a_stream_of_one_clone_of_a_policy_does_not_keep_the_others() {
 
         assert_eq!(left_after_idling(&rt, move |_| template.clone()).await, 0);
     });
-}
-
-/// The guide's recipe for a quota that the policies of several keys share.
-#[test]
-fn a_limiter_from_another_map_is_kept_while_its_handle_is_stored() {
-    let admitted = |stores_handle: bool| {
-        Sim::run(0, async move |rt| {
-            let quotas = PerKey::<u32, _>::builder(&rt);
-            let quotas = quotas.build(|rt, _| RateLimiter::new(rt, slow(), 10)).unwrap();
-            let policies = PerKey::<u32, (DynPolicy<RetryAfter>, _)>::builder(&rt);
-            let policies = policies.build_with(|(policy, _)| policy.is_in_use(), {
-                let quotas = quotas.clone();
-                move |rt, route| {
-                    let quota = quotas.get(&route.map_or(0, |_| 1)).unwrap();
-                    let policy = Policy::builder(rt).rate_limit(&*quota).build()?.into_dyn();
-                    Ok((policy, stores_handle.then_some(quota)))
-                }
-            });
-            let policies = policies.unwrap();
-
-            // The first route stays in use, while another tenant's lookups evict idle quotas.
-            for _ in 0..900 {
-                policies.get(&0).unwrap();
-                quotas.get(&2).unwrap();
-                rt.sleep(Duration::from_secs(1)).await;
-            }
-
-            let mut admitted = 0;
-            for route in [0, 1].repeat(20) {
-                let (policy, _) = &*policies.get(&route).unwrap();
-                let call = timeout(&rt, Duration::from_secs(1), policy.run(async |_| Ok(())));
-                admitted += u32::from(matches!(call.await, Ok(Ok(()))));
-            }
-            admitted
-        })
-    };
-    assert_eq!(admitted(true), 10);
-    assert_eq!(admitted(false), 20, "without the handle, each route should have its own limiter");
 }
