@@ -60,9 +60,29 @@ fn the_guides_rule() {
 }
 
 #[test]
-fn a_reported_load_applies_to_current_and_future_resources() {
+fn a_load_halves_only_its_own_resources_rate() {
     Sim::run(0, |rt| async move {
         let limiter = adaptive(&rt);
+        let rates = || ["database", "mail"].map(|id| limiter.resource(id).rate());
+        limiter.try_acquire("mail").unwrap();
+        hertz(&limiter, "database", 0.85);
+        assert_eq!(rates(), [50, 100].map(per_second));
+        assert_eq!(limiter.resource("new").rate(), per_second(100));
+
+        hertz(&limiter, "mail", 0.6);
+        assert_eq!(rates(), [50, 100].map(per_second), "another resource should not undo it");
+        assert_eq!(limiter.stats().part, 0.5);
+
+        hertz(&limiter, "database", 0.6);
+        assert_eq!(rates(), [100, 100].map(per_second));
+        assert_eq!(limiter.stats().part, 1.0);
+    });
+}
+
+#[test]
+fn with_one_budget_a_load_applies_to_current_and_future_resources() {
+    Sim::run(0, |rt| async move {
+        let limiter = adaptive(&rt).one_budget();
         limiter.try_acquire("mail").unwrap();
         hertz(&limiter, "database", 0.85);
         for id in ["database", "mail", "new"] {
@@ -330,11 +350,12 @@ fn no_one_is_left_waiting() {
         for worker in workers {
             done_or_dropped(worker.await);
         }
-        let part = limiter.stats().part;
-        for id in ["even", "odd"] {
-            let (rate, granted) = (limiter.rate(id), limiter.resource(id).rate());
-            assert!((rate.to_hertz() * part - granted.to_hertz()).abs() < 1e-3);
-        }
+        let parts = ["even", "odd"].map(|id| {
+            let part = limiter.resource(id).rate().to_hertz() / limiter.rate(id).to_hertz();
+            (part * 1e5).round() / 1e5
+        });
+        assert!(parts.iter().all(|part| [0.5, 1.0].contains(part)), "{parts:?}");
+        assert_eq!(limiter.stats().part, parts[0].min(parts[1]));
         assert_eq!(limiter.stats().waiting, 0);
     });
 }
