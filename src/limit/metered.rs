@@ -67,9 +67,9 @@ pub trait Metered: Limiter {
 
 /// The estimated cost of a call, taken from a limiter until the real cost is known.
 ///
-/// **Dropping a reservation is a refund**, because it means that the call failed or was cancelled.
-/// So if a client disconnects before you call [`settle`](Self::settle), it pays nothing. To charge
-/// it for what it has used so far, keep the [`on_failure`](Self::on_failure) cost up to date.
+/// A reservation that is dropped before [`settle`](Self::settle) is charged its estimate, because a
+/// call that is cancelled or times out may have cost as much. That includes an early return with `?`.
+/// To refund a call that you didn't make, use `settle(0)`.
 ///
 /// # Examples
 ///
@@ -86,7 +86,7 @@ pub trait Metered: Limiter {
 /// # }).unwrap();
 /// ```
 ///
-/// A streamed reply that is charged however it ends:
+/// A streamed reply that is charged only for what has arrived:
 ///
 /// ```
 /// use mtaio::limit::{Rate, RateLimiter};
@@ -105,7 +105,7 @@ pub trait Metered: Limiter {
 /// # anyhow::Ok(())
 /// # }).unwrap();
 /// ```
-#[must_use = "dropping a reservation refunds it: call `settle` with the real cost"]
+#[must_use = "dropping a reservation charges its estimate: call `settle` with the real cost"]
 pub struct Reservation {
     estimate: u32,
     /// The cost to settle on drop.
@@ -117,7 +117,7 @@ impl Reservation {
     /// Creates a reservation for a custom [`Metered`] limiter, which has already admitted `estimate`. `settle` is
     /// called once with the real cost, and must refund or charge the difference.
     pub fn new(estimate: u32, settle: impl FnOnce(u32) + Send + Sync + 'static) -> Self {
-        Self { estimate, cost: 0, settle: Some(Box::new(settle)) }
+        Self { estimate, cost: estimate, settle: Some(Box::new(settle)) }
     }
 
     /// Returns the reserved amount.
@@ -125,8 +125,8 @@ impl Reservation {
         self.estimate
     }
 
-    /// Sets the cost of a call that fails or is cancelled, such as the tokens of a prompt that the provider bills
-    /// anyway. It is settled if the reservation is dropped. Default: 0.
+    /// Sets the cost that is settled if the reservation is dropped, such as the tokens that a streamed
+    /// reply has used so far. Default: the estimate.
     pub const fn on_failure(mut self, cost: u32) -> Self {
         self.cost = cost;
         self

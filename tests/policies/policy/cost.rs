@@ -1,17 +1,21 @@
 //! Per-call costs, and pauses from `Retry-After`.
 
 use std::future::pending;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use mtaio::limit::{AcquireError, ConcurrencyLimiter, KeyedRateLimiter, Rate, RateLimiter};
 use mtaio::policy::{
     Always, Attempt, BoxPolicy, Cost, Hedge, Policy, PolicyError, PolicySettings, Retry, Verdict,
 };
+use mtaio::time::timeout;
 use mtaio::{RetryAfter, Retryable, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
-use mtaio_test::{WORKER, done_or_dropped, ms, on_every_runtime, survives};
+use mtaio_test::{WORKER, done_or_dropped, in_virtual_time, ms, on_every_runtime, survives};
 
 on_every_runtime!(seeds = 5; each_attempt_is_charged_according_to_how_it_ends);
+in_virtual_time!(seeds = 5; calls_that_are_cut_off_cannot_exceed_the_quota);
 
 /// Too slow to refill during a test.
 fn daily() -> Rate {
@@ -38,17 +42,35 @@ async fn each_attempt_is_charged_according_to_how_it_ends<R: Runtime>(rt: R) {
         2 => pending().await,
         _ => Ok(used(&tokens)),
     };
-    assert_eq!(policy.with_cost(&cost).run(call).await, Ok(414));
-    assert_eq!(used(&tokens), 414, "the estimate should stand until the cost is settled");
+    assert_eq!(policy.with_cost(&cost).run(call).await, Ok(807));
+    assert_eq!(used(&tokens), 807, "the estimate should stand until the cost is settled");
     cost.settle(100);
-    assert_eq!(used(&tokens), 114);
+    assert_eq!(used(&tokens), 507);
 
     policy.with_cost(&Cost::new(50)).run_once(async |_| Ok(0)).await.unwrap();
-    assert_eq!(used(&tokens), 164, "an unsettled cost should keep its estimate");
+    assert_eq!(used(&tokens), 557, "an unsettled cost should keep its estimate");
     policy.run(async |_| Ok(0)).await.unwrap();
-    assert_eq!(used(&tokens), 165, "a call without a cost should count as 1");
+    assert_eq!(used(&tokens), 558, "a call without a cost should count as 1");
     let error = policy.with_cost(&Cost::new(1_001)).run(async |_| Ok(0)).await.unwrap_err();
     assert!(matches!(error, PolicyError::Limited(AcquireError::Weight(_))), "{error}");
+}
+
+async fn calls_that_are_cut_off_cannot_exceed_the_quota<R: Runtime>(rt: R) {
+    // The policy's timeout ends each call, or else the caller's does.
+    for (own, callers) in [(5, 10), (10, 5)] {
+        let policy =
+            Policy::builder(&rt).cost_limit(&tokens(&rt)).timeout(ms(own)).build().unwrap();
+        let started = AtomicU32::new(0);
+        let hang = |_| {
+            started.fetch_add(1, Ordering::SeqCst);
+            pending::<Result<(), ()>>()
+        };
+        for _ in 0..100 {
+            let policy = policy.with_cost(&Cost::new(500));
+            assert!(!matches!(timeout(&rt, ms(callers), policy.run(hang)).await, Ok(Ok(()))));
+        }
+        assert_eq!(started.into_inner(), 2);
+    }
 }
 
 #[test]
@@ -67,15 +89,18 @@ fn an_attempt_that_never_starts_costs_nothing() {
 }
 
 #[test]
-fn a_cancelled_call_leaks_no_reservation() {
+fn a_cancelled_call_and_a_hedges_loser_pay_for_each_attempt_that_started() {
     survives(|rt| async move {
         let tokens = tokens(&rt);
         let hedge = Hedge::after(ms(5)).unwrap();
         let policy = Policy::builder(&rt).hedge(hedge).cost_limit(&tokens).build().unwrap();
         let clock = rt.clone();
+        let started = Arc::new(AtomicU32::new(0));
+        let count = Arc::clone(&started);
         let worker = rt.spawn_named(WORKER, async move {
             let cost = Cost::new(400);
             let call = async |_| {
+                count.fetch_add(1, Ordering::SeqCst);
                 clock.sleep(ms(20)).await;
                 Ok::<_, ()>(100)
             };
@@ -83,7 +108,8 @@ fn a_cancelled_call_leaks_no_reservation() {
             cost.settle(real);
         });
         let is_done = done_or_dropped(worker.await).is_some();
-        assert_eq!(used(&tokens), if is_done { 100 } else { 0 });
+        let refund = if is_done { 300 } else { 0 };
+        assert_eq!(used(&tokens), 400 * started.load(Ordering::SeqCst) - refund);
     });
 }
 

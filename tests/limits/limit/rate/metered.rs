@@ -3,6 +3,9 @@
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
 use std::cell::{Cell, RefCell};
+use std::future::pending;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -10,7 +13,7 @@ use mtaio::limit::{
     AcquireError, KeyedRateLimiter, MAX_PAUSE, Metered, RateLimiter, RateSettings, Reservation,
     TryAcquireError, Window, WindowLimiter,
 };
-use mtaio::time::Deadline;
+use mtaio::time::{Deadline, timeout};
 use mtaio::{Instant, Retryable, Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
 use mtaio_test::{WORKER, done_or_dropped, is_soak, survives};
@@ -95,9 +98,25 @@ fn settling_refunds_or_charges_the_difference() {
     for_each_kind(async |_, limiter, _| {
         limiter.reserve(500).await.unwrap().settle(100);
         limiter.reserve(50).await.unwrap().settle(250);
-        drop(limiter.reserve(300).await.unwrap());
+        limiter.reserve(300).await.unwrap().settle(0);
         drop(limiter.reserve(300).await.unwrap().on_failure(30));
         limiter.has_exactly(QUOTA - 100 - 250 - 30);
+    });
+}
+
+#[test]
+fn calls_that_time_out_cannot_exceed_the_quota() {
+    for_each_kind(async |rt, limiter, _| {
+        let mut started = 0;
+        for _ in 0..100 {
+            let call = async {
+                let _reservation = limiter.try_reserve(QUOTA / 2)?;
+                started += 1;
+                pending::<Result<(), TryAcquireError>>().await
+            };
+            assert!(!matches!(timeout(&rt, ms(1), call).await, Ok(Ok(()))));
+        }
+        assert_eq!(started, 2);
     });
 }
 
@@ -106,7 +125,7 @@ fn try_reserve_settles_alike_and_its_rejection_says_when_to_retry() {
     for_each_kind(async |rt, limiter, _| {
         limiter.try_reserve(500).unwrap().settle(100);
         limiter.try_reserve(50).unwrap().settle(250);
-        drop(limiter.try_reserve(300).unwrap());
+        limiter.try_reserve(300).unwrap().settle(0);
         drop(limiter.try_reserve(300).unwrap().on_failure(30));
         assert!(limiter.try_reserve(QUOTA).is_err());
         limiter.has_exactly(QUOTA - 100 - 250 - 30);
@@ -195,23 +214,27 @@ fn usage_stays_within_the_quota_when_estimates_are_wrong() {
 }
 
 #[test]
-fn a_cancelled_call_leaks_no_reservation() {
+fn a_cancelled_call_pays_its_estimate_only_once_it_has_reserved() {
     for kind in 0..KINDS {
         survives(|rt| async move {
             let limiter = Any::new(&rt, kind);
             let first = limiter.reserve(600).await.unwrap();
+            let has_reserved = Arc::new(AtomicBool::new(false));
             let worker = rt.spawn_named(WORKER, {
-                let (rt, limiter) = (rt.clone(), limiter.clone());
+                let (rt, limiter, has_reserved) =
+                    (rt.clone(), limiter.clone(), has_reserved.clone());
                 async move {
                     let reservation = limiter.reserve(600).await.unwrap();
+                    has_reserved.store(true, Ordering::SeqCst);
                     rt.yield_now().await;
                     reservation.settle(500);
                 }
             });
             rt.yield_now().await;
-            drop(first);
+            first.settle(0);
             let is_done = done_or_dropped(worker.await).is_some();
-            limiter.has_exactly(if is_done { 500 } else { QUOTA });
+            let if_cancelled = if has_reserved.load(Ordering::SeqCst) { 600 } else { 0 };
+            limiter.has_exactly(QUOTA - if is_done { 500 } else { if_cancelled });
         });
     }
 }
@@ -222,7 +245,7 @@ fn a_pause_is_never_shortened() {
         let reservation = limiter.reserve(800).await.unwrap();
         limiter.pause_until(at(30_000));
         limiter.pause_until(at(1_000));
-        drop(reservation);
+        reservation.settle(0);
         assert_eq!(limiter.retry_after(), ms(30_000));
         // Enough lookups and time for a keyed limiter to sweep its tables.
         for _ in 0..2_900 {
