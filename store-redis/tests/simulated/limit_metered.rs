@@ -50,7 +50,7 @@ fn settled_costs_reach_other_instances_and_a_cancelled_call_leaks_nothing() {
         });
         let is_done = worker.await.is_ok();
         rt.sleep(ms(50)).await;
-        has_exactly(&theirs, if is_done { 300 } else { 700 }).await;
+        has_exactly(&theirs, if is_done { 300 } else { 100 }).await;
     });
 }
 
@@ -103,7 +103,7 @@ fn a_pause_holds_on_all_instances_and_is_never_shortened() {
         assert!(error.retry_after().is_some_and(|after| after > ms(4_990)), "{error}");
         rt.sleep(ms(50)).await;
         theirs.pause_for(ms(100));
-        drop(reservation);
+        reservation.settle(0);
         let admitted = join_all([&ours, &theirs].map(async |limiter| {
             limiter.acquire().await.unwrap();
             rt.now()

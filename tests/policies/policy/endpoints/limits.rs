@@ -99,6 +99,24 @@ fn a_cost_is_settled_with_the_endpoint_that_served_the_call() {
 }
 
 #[test]
+fn an_attempt_that_exceeds_the_endpoints_timeout_pays_its_estimate() {
+    Sim::run(0, |rt| async move {
+        let servers = Servers::new(&rt, &[Mode::Hangs, UP]);
+        let tokens = [bucket(&rt, 1_000), bucket(&rt, 1_000)];
+        let limits = tokens.clone();
+        let endpoints = servers.builder().configure(move |i, new| Ok(new.cost_limit(&limits[*i])));
+        let endpoints = endpoints.timeout(ms(50)).build(&rt).unwrap();
+
+        let (policy, cost) = (retrying(&rt), Cost::new(400).on_failure(7));
+        let policy = policy.with_cost(&cost);
+        let reply = endpoints.run(&policy, async |server, _| servers.respond(*server).await).await;
+        assert_eq!(reply, Ok(1));
+        cost.settle(100);
+        assert_eq!(tokens.map(|tokens| tokens.stats().available), [600, 900]);
+    });
+}
+
+#[test]
 fn a_cancelled_call_leaks_no_permit_and_no_reservation() {
     survives(|rt| async move {
         let servers = Servers::new(&rt, &[DOWN, Mode::Hangs, Mode::Up(5)]);
@@ -111,7 +129,7 @@ fn a_cancelled_call_leaks_no_permit_and_no_reservation() {
         let endpoints = endpoints.build(&rt).unwrap();
         let policy = Policy::builder(&rt).retry(Retry::builder().build().unwrap());
         let policy = policy.hedge(Hedge::after(ms(20)).unwrap()).build().unwrap();
-        let used = endpoints.clone();
+        let (used, seen) = (endpoints.clone(), servers.clone());
         let worker = rt.spawn_named(WORKER, async move {
             let cost = Cost::new(400);
             let policy = policy.with_cost(&cost);
@@ -122,7 +140,10 @@ fn a_cancelled_call_leaks_no_permit_and_no_reservation() {
         rt.sleep(ms(5)).await;
         drop(held);
         let is_done = done_or_dropped(worker.await).is_some();
-        assert_eq!(tokens.stats().available, if is_done { 900 } else { 1_000 });
+        // The first server's error is free.
+        let paying = seen.log().iter().filter(|(server, _)| *server > 0).count() as u32;
+        let refund = if is_done { 300 } else { 0 };
+        assert_eq!(tokens.stats().available, 1_000 - 400 * paying + refund);
         assert_eq!(permits.stats().in_use, 0);
         assert!(endpoints.stats().endpoints.iter().all(|endpoint| endpoint.in_flight == 0));
     });

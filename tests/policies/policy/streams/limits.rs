@@ -90,20 +90,20 @@ fn dropping_at_every_await_leaks_no_permit_or_reservation() {
             rt.spawn(async move { (release.await, drop(taken)) })
         });
         let taken: Vec<_> = taken.collect();
-        let has_started = Arc::new(AtomicUsize::new(0));
-        let (source, providers, started) = (server.clone(), endpoints.clone(), has_started.clone());
+        let (source, providers) = (server.clone(), endpoints.clone());
         let worker = rt.spawn_named(WORKER, async move {
             let scripts: [Script; 3] = [&[Fail], &[Hang], &[Wait(1), Item(1), Wait(1), Item(100)]];
             let cost = Cost::new(400);
             let open = async |index: Arc<usize>, _| Ok(source.source(scripts[*index]));
             let reply = providers.run_stream(&policy.with_cost(&cost), open).await.unwrap();
-            started.store(400, Ordering::SeqCst);
             cost.settle_by_ref(*reply.try_collect::<Vec<_>>().await.unwrap().last().unwrap());
         });
         let is_done = done_or_dropped(worker.await).is_some();
         join_all(taken).await;
 
-        let charged = if is_done { 100 } else { has_started.load(Ordering::SeqCst) as u32 };
+        // The first request's error is free.
+        let paying = server.requests().saturating_sub(1) as u32;
+        let charged = 400 * paying - if is_done { 300 } else { 0 };
         assert_eq!(tokens.each_ref().map(used), [charged; 2]);
         assert_eq!(permits.map(|one| (one.stats().in_use, one.stats().waiting)), [(0, 0); 2]);
         assert!(endpoints.stats().endpoints.iter().all(|one| one.in_flight == 0));
