@@ -4,3 +4,4 @@
 pub(super) mod adaptive_concurrency;
 mod controller;
 mod dip_change;
+mod run;

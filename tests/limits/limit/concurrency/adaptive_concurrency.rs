@@ -53,7 +53,7 @@ fn overload(
             while !is_over.load(Ordering::SeqCst) {
                 let (limiter, server) = (limiter.clone(), server.clone());
                 rt.spawn(async move {
-                    let answer = limiter.run(server.call()).await;
+                    let answer = limiter.run_judged(|()| Outcome::Success, server.call()).await;
                     assert!(matches!(answer, Ok(()) | Err(AcquireError::Full { .. })));
                 })
                 .detach();
@@ -186,7 +186,7 @@ fn a_limit_that_is_not_used_stays() {
         let settings = Adaptation::new().start(20);
         let limiter = AdaptiveConcurrency::with_runtime(&rt, settings).unwrap();
         for _ in 0..500 {
-            limiter.run(rt.sleep(ms(1))).await.unwrap();
+            limiter.run_judged(|()| Outcome::Success, rt.sleep(ms(1))).await.unwrap();
         }
         assert_eq!((limiter.limit(), limiter.stats().raised), (20, 0));
         assert_eq!(limiter.stats().latency, Some(ms(1)));

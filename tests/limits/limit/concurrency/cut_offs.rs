@@ -5,7 +5,7 @@ use std::task::Poll;
 
 use futures::future::join_all;
 use futures::{StreamExt, stream};
-use mtaio::limit::{Adaptation, AdaptiveConcurrency, ConcurrencyLimiter, LimiterExt};
+use mtaio::limit::{Adaptation, AdaptiveConcurrency, ConcurrencyLimiter, LimiterExt, Outcome};
 use mtaio::policy::{Endpoints, Policy, excuse_attempt};
 use mtaio::time::Deadline;
 use mtaio::{RuntimeExt, Task};
@@ -59,7 +59,7 @@ fn an_idle_limiter_forgets_a_hang() {
 async fn warmed_up(rt: &Sim) -> AdaptiveConcurrency {
     let limiter = AdaptiveConcurrency::new(rt, Adaptation::new().start(100)).expect("valid start");
     for _ in 0..20 {
-        limiter.run(async { rt.sleep(ms(10)).await }).await.expect("no queue");
+        limiter.run_judged(|()| Outcome::Success, rt.sleep(ms(10))).await.expect("no queue");
     }
     limiter
 }

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use mtaio::limit::{
-    Adaptation, AdaptiveConcurrency, AdaptiveConcurrencySettings, Limiter, LimiterExt,
+    Adaptation, AdaptiveConcurrency, AdaptiveConcurrencySettings, Limiter, LimiterExt, Outcome,
 };
 use mtaio::time::timeout;
 use mtaio::{Runtime, RuntimeExt, Task};
@@ -138,7 +138,7 @@ fn calls_that_take_no_time_do_not_spoil_the_baseline() {
     Sim::run(0, async |rt| {
         let limiter = AdaptiveConcurrency::with_runtime(&rt, Adaptation::new()).unwrap();
         for _ in 0..500 {
-            limiter.run(async {}).await.unwrap();
+            limiter.run_judged(|()| Outcome::Success, async {}).await.unwrap();
         }
         assert_eq!(limiter.limit(), 20);
 

@@ -139,7 +139,7 @@ fn a_late_waiter_that_is_cancelled_passes_its_turn_on() {
         let (clock, shared) = (rt.clone(), limiter.clone());
         let worker = rt.spawn_named(WORKER, async move {
             clock.sleep(ms(450)).await;
-            let call = shared.run(async { clock.sleep(ms(10)).await });
+            let call = shared.run_judged(|()| Outcome::Success, clock.sleep(ms(10)));
             let _late = Deadline::after(&clock, ms(95)).run(&clock, call).await;
         });
 
@@ -154,7 +154,7 @@ fn a_late_waiter_that_is_cancelled_passes_its_turn_on() {
 async fn warmed_up(rt: &Sim) -> AdaptiveConcurrency {
     let limiter = AdaptiveConcurrency::new(rt, Adaptation::new().start(10)).expect("valid start");
     for _ in 0..20 {
-        limiter.run(async { rt.sleep(ms(10)).await }).await.expect("no queue");
+        limiter.run_judged(|()| Outcome::Success, rt.sleep(ms(10))).await.expect("no queue");
     }
     limiter
 }
