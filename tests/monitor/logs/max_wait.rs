@@ -1,4 +1,4 @@
-//! A rate limiter without `max_wait` warns once, however many keys and callers it rejects.
+//! An overloaded rate limiter without `max_wait` warns once, however many keys and callers it rejects.
 
 use futures::future::join_all;
 use mtaio::RuntimeExt;
@@ -25,34 +25,35 @@ fn limiter(rt: &impl mtaio::Runtime) -> RateLimiter {
     RateLimiter::new(rt, Rate::per_second(10).unwrap(), 1).unwrap()
 }
 
-/// Makes more concurrent calls than their deadline allows.
+/// Makes 100 calls a second, for eight times their deadline.
 async fn overload<T, E>(rt: &Sim, call: impl AsyncFn() -> Result<T, E>) {
-    let deadline = Deadline::after(rt, ms(250));
-    let calls = (0..300).map(|_| deadline.run(rt, async { call().await.is_ok() }));
-    assert!(join_all(calls).await.iter().any(|result| !matches!(result, Ok(true))));
+    let caller = async |number| {
+        rt.sleep(ms(10) * number).await;
+        Deadline::after(rt, ms(750)).run(rt, async { call().await.is_ok() }).await
+    };
+    let results = join_all((0..600).map(&caller)).await;
+    assert!(results.iter().any(|result| !matches!(result, Ok(true))));
 }
 
 #[test]
 fn each_limiter_warns_once() {
     let found = warnings(async |rt| {
         let rate = limiter(&rt);
-        let window = WindowLimiter::new(&rt, Window::Fixed(ms(1_000)), 5)?;
-        let resource = ResourceLimiter::new(ConcurrencyLimiter::new(&rt, 4)?, limiter(&rt));
+        let window = WindowLimiter::new(&rt, Window::Fixed(ms(200)), 5)?;
         for _ in 0..2 {
             overload(&rt, async || rate.clone().acquire().await).await;
             overload(&rt, async || window.acquire().await).await;
-            overload(&rt, async || resource.acquire_many(1).await).await;
         }
         Ok(())
     });
-    assert_eq!(found, ["10/s, burst 1", "a limit of 5", "10/s, burst 1"]);
+    assert_eq!(found, ["10/s, burst 1", "a limit of 5"]);
 }
 
 #[test]
 fn the_keys_of_a_limiter_share_one_warning() {
     let found = warnings(async |rt| {
         let keyed = KeyedRateLimiter::<u32>::new(&rt, Rate::per_second(10)?, 1)?.max_keys(2);
-        let adaptive = AdaptiveRateLimiter::<u32>::new(&rt);
+        let adaptive = AdaptiveRateLimiter::<u32>::new(&rt).initial(Rate::per_second(10)?)?;
         let budget = AdaptiveRateLimiter::<u32>::new(&rt).one_budget();
         for key in 0..4 {
             overload(&rt, async || keyed.acquire(&key).await).await;
@@ -88,6 +89,11 @@ fn a_limiter_that_needs_no_advice_does_not_warn() {
     let found = warnings(async |rt| {
         let bounded = limiter(&rt).max_wait(ms(150))?;
         overload(&rt, async || bounded.acquire().await).await;
+
+        let unbounded = limiter(&rt);
+        let deadline = Deadline::after(&rt, ms(250));
+        let burst = join_all((0..300).map(|_| deadline.run(&rt, unbounded.acquire()))).await;
+        assert!(matches!(burst[299], Ok(Err(_))));
 
         let permits = ConcurrencyLimiter::new(&rt, 1)?;
         let resource = ResourceLimiter::new(permits.clone().max_wait(ms(150))?, limiter(&rt));

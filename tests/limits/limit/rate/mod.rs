@@ -12,6 +12,7 @@ mod ledger;
 mod max_wait;
 mod metered;
 mod model;
+mod overload;
 mod sliding;
 mod waiting;
 mod window;
