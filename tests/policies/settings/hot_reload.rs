@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use mtaio::limit::{
     AdaptiveConcurrency, AdaptiveConcurrencySettings, AdaptiveRateLimiter, AdaptiveRateSettings,
-    ConcurrencyLimiter, ConcurrencySettings, KeyedRateLimiter, Limiter, LimiterExt, Rate,
+    ConcurrencyLimiter, ConcurrencySettings, KeyedRateLimiter, Limiter, Rate,
     RateLimiter, RateRule, RateSettings, ResourceLimiter, ResourceSettings, WindowLimiter,
 };
 use mtaio::policy::{

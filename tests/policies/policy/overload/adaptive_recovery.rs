@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use mtaio::limit::{Adaptation, AdaptiveConcurrency, LimiterExt};
+use mtaio::limit::{Adaptation, AdaptiveConcurrency};
 use mtaio::policy::Policy;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
