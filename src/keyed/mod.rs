@@ -11,7 +11,7 @@
 //!     .build(|rt, _host| CircuitBreaker::builder(rt).build())?;
 //!
 //! let call = async { Ok::<_, std::io::Error>(200) };
-//! assert_eq!(breakers.get("api.example.com").run(call).await.unwrap(), 200);
+//! assert_eq!(breakers.get("api.example.com")?.run(call).await.unwrap(), 200);
 //! # Ok::<(), mtaio::ConfigError>(())
 //! # }).unwrap();
 //! ```
@@ -39,4 +39,4 @@ pub use self::in_use::InUse;
 pub use self::order::Notice;
 pub use self::per_key::{KeyPart, PerKey};
 #[doc(hidden)]
-pub use crate::sync::owns_all_handles;
+pub use crate::sync::{count_handle, owns_all_handles};
