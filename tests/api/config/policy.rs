@@ -165,7 +165,7 @@ fn others(rt: &Sim, table: &mut Table) {
         Fallback::<mtaio::policy::LastGood<u32>>::last_good_within(rt, d)
     });
     let bulk = || {
-        Batcher::<u32, u32, String>::builder(rt, async |inputs: Vec<u32>| {
+        Batcher::<u32, u32, String>::builder_in_order(rt, async |inputs: Vec<u32>| {
             inputs.into_iter().map(Ok).collect::<Vec<_>>()
         })
     };
@@ -178,6 +178,8 @@ fn others(rt: &Sim, table: &mut Table) {
     table.each(of, "concurrency", [0, 1_000_001, usize::MAX], CALLS, |n| {
         bulk().concurrency(n).build()
     });
+    let expected = "one with `concurrency`, so that a hung batch frees its slot";
+    table.refused(of, "timeout", "none", expected, bulk().concurrency(1).build());
     table.period("policy::BatcherBuilder::max_delay", "max_delay", |d| bulk().max_delay(d).build());
     table.period("policy::BatcherBuilder::timeout", "timeout", |d| bulk().timeout(d).build());
     table.each("policy::BatcherBuilder::max_weight", "max_weight", [0_usize], SOME, |n| {

@@ -17,7 +17,7 @@ fn model(
     infer: impl Fn(Vec<String>) -> Vec<anyhow::Result<usize>> + Clone + Send + Sync + 'static,
 ) -> anyhow::Result<Batcher<String, usize, anyhow::Error>> {
     let gpu = TaskExecutor::new(&rt).limit(1)?;
-    let batcher = Batcher::builder(&rt, async move |texts: Vec<String>| {
+    let batcher = Batcher::builder_in_order(&rt, async move |texts: Vec<String>| {
         let callers = 0..texts.len();
         match gpu.run_blocking(move || infer(texts)).await {
             Ok(results) => results,

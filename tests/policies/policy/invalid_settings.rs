@@ -235,7 +235,7 @@ fn invalid_settings_of_single_stages() {
         let old = Fallback::<mtaio::policy::LastGood<u8>>::last_good_within(&rt, Duration::ZERO);
         assert_eq!(old.unwrap_err().field(), "last_good_within");
         let batcher = || {
-            Batcher::builder(&rt, async |inputs: Vec<u8>| {
+            Batcher::builder_in_order(&rt, async |inputs: Vec<u8>| {
                 inputs.into_iter().map(Ok::<_, ()>).collect()
             })
         };

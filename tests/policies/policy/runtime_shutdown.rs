@@ -26,7 +26,7 @@ fn a_batch_ends<H: Host>(name: &'static str) {
     let batcher = H::run(async |rt| {
         let double =
             async |inputs: Vec<u32>| inputs.into_iter().map(|n| Ok::<_, ()>(2 * n)).collect();
-        let batcher = Batcher::builder(&rt, double).max_delay(ms(1)).build().unwrap();
+        let batcher = Batcher::builder_in_order(&rt, double).max_delay(ms(1)).build().unwrap();
         assert_eq!(batcher.call(1).await, Ok(2));
         batcher
     });

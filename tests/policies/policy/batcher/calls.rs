@@ -26,7 +26,7 @@ fn doubling<R: Runtime>(rt: &R, size: usize, batches: &Batches) -> Batcher<u32, 
             |n: u32| if n.is_multiple_of(2) { Ok(2 * n) } else { Err(format!("{n} is odd")) };
         numbers.into_iter().map(double).collect()
     };
-    Batcher::builder(rt, double).max_size(size).max_delay(ms(5)).build().unwrap()
+    Batcher::builder_in_order(rt, double).max_size(size).max_delay(ms(5)).build().unwrap()
 }
 
 async fn each_caller_gets_its_own_result<R: Runtime>(rt: R) {
@@ -55,7 +55,7 @@ async fn a_partial_batch_is_sent_after_the_delay<R: Runtime>(rt: R) {
     assert_eq!(batcher.call(2).await, Ok(4));
     assert!(rt.now() - begun >= ms(5));
 
-    let batcher = Batcher::builder(&rt, async |numbers: Vec<u32>| {
+    let batcher = Batcher::builder_in_order(&rt, async |numbers: Vec<u32>| {
         numbers.into_iter().map(Ok::<_, ()>).collect()
     });
     let batcher = batcher.max_delay(LONG * 6).build().unwrap();
@@ -70,7 +70,7 @@ async fn a_partial_batch_is_sent_after_the_delay<R: Runtime>(rt: R) {
 
 async fn a_call_during_a_running_batch_joins_the_next_one<R: Runtime>(rt: R) {
     let clock = rt.clone();
-    let batcher = Batcher::builder(&rt, async move |numbers: Vec<u32>| {
+    let batcher = Batcher::builder_in_order(&rt, async move |numbers: Vec<u32>| {
         clock.sleep(ms(30)).await;
         numbers.into_iter().map(Ok::<_, String>).collect()
     });
@@ -83,7 +83,7 @@ async fn a_call_during_a_running_batch_joins_the_next_one<R: Runtime>(rt: R) {
 }
 
 async fn a_panicking_batch_function_fails_its_callers<R: Runtime>(rt: R) {
-    let batcher = Batcher::builder(&rt, async |numbers: Vec<u32>| {
+    let batcher = Batcher::builder_in_order(&rt, async |numbers: Vec<u32>| {
         assert!(!numbers.contains(&13), "no 13");
         numbers.into_iter().map(Ok::<_, String>).collect()
     });
@@ -93,7 +93,7 @@ async fn a_panicking_batch_function_fails_its_callers<R: Runtime>(rt: R) {
     assert_eq!(batcher.call(1).await, Ok(1));
 
     // The same if it panics before it returns a future.
-    let batcher = Batcher::builder(&rt, |numbers: Vec<u32>| {
+    let batcher = Batcher::builder_in_order(&rt, |numbers: Vec<u32>| {
         assert!(numbers.is_empty(), "at once");
         std::future::ready(Vec::<Result<u32, String>>::new())
     });
@@ -102,7 +102,7 @@ async fn a_panicking_batch_function_fails_its_callers<R: Runtime>(rt: R) {
 }
 
 async fn a_wrong_number_of_results_fails_all_callers<R: Runtime>(rt: R) {
-    let batcher = Batcher::builder(&rt, async |_: Vec<u32>| vec![Ok::<u32, String>(1); 3]);
+    let batcher = Batcher::builder_in_order(&rt, async |_: Vec<u32>| vec![Ok::<u32, String>(1); 3]);
     let batcher = batcher.max_delay(ms(1)).build().unwrap();
     let error = batcher.call(1).await.unwrap_err();
     assert_eq!(error, BatcherError::Mismatched { inputs: 1, results: 3 });
@@ -128,7 +128,7 @@ async fn a_batch_has_no_callers_deadline<R: Runtime>(rt: R) {
         clock.sleep(ms(20)).await;
         inputs.into_iter().map(|_| Ok::<_, String>(inherited)).collect()
     };
-    let batcher = Batcher::builder(&rt, slow).max_size(2).max_delay(LONG).build().unwrap();
+    let batcher = Batcher::builder_in_order(&rt, slow).max_size(2).max_delay(LONG).build().unwrap();
     let hurried = Deadline::after(&rt, ms(5));
     let hurried = hurried.run(&rt, async { batcher.call(1).await });
     let (_, answer) = futures_util::join!(hurried, batcher.call(2));
@@ -139,7 +139,7 @@ async fn it_may_run_under_a_policy<R: Runtime>(rt: R) {
     let retry = Retry::constant(ms(1)).build().unwrap();
     let policy = Policy::builder(&rt).retry(retry).build().unwrap().boxed();
     let tries = Count::default();
-    let batcher = Batcher::builder(&rt, async move |numbers: Vec<u32>| {
+    let batcher = Batcher::builder_in_order(&rt, async move |numbers: Vec<u32>| {
         let (tries, inputs) = (tries.clone(), numbers.clone());
         let sum = policy.run(async move |_| match tries.up() {
             1 => Err("busy"),

@@ -13,6 +13,8 @@ use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::{in_virtual_time, ms, on_every_runtime};
 
+const HOUR: Duration = Duration::from_secs(3_600);
+
 /// What a batch function has seen.
 #[derive(Default)]
 struct Calls {
@@ -26,7 +28,7 @@ fn echo<R: Runtime>(rt: &R, latency: Duration) -> (BatcherBuilder<u32, u32, ()>,
     let calls = Arc::new(Calls::default());
     let seen = Arc::clone(&calls);
     let clock = rt.clone();
-    let builder = Batcher::builder(rt, async move |inputs: Vec<u32>| {
+    let builder = Batcher::builder_in_order(rt, async move |inputs: Vec<u32>| {
         seen.batches.lock().unwrap().push(inputs.clone());
         seen.max_running.fetch_max(seen.running.fetch_add(1, SeqCst) + 1, SeqCst);
         clock.sleep(latency).await;
@@ -34,7 +36,7 @@ fn echo<R: Runtime>(rt: &R, latency: Duration) -> (BatcherBuilder<u32, u32, ()>,
         assert!(!inputs.contains(&13), "no 13");
         inputs.into_iter().map(Ok).collect()
     });
-    (builder, calls)
+    (builder.timeout(HOUR), calls)
 }
 
 async fn calls_never_exceed_the_limit<R: Runtime>(rt: R) {
@@ -110,7 +112,8 @@ in_virtual_time!(a_due_batch_keeps_filling_until_a_call_is_free);
 fn abandoned_batches_do_not_pile_up_behind_a_hung_call() {
     let leak = Sim::try_run(0, async |rt| {
         let hang = async |_: Vec<u32>| pending::<Vec<Result<u32, ()>>>().await;
-        let batcher = Batcher::builder(&rt, hang).max_size(2).concurrency(1).build().unwrap();
+        let batcher = Batcher::builder_in_order(&rt, hang).max_size(2).concurrency(1);
+        let batcher = batcher.timeout(HOUR).build().unwrap();
         let callers = (0..21).map(|input| timeout(&rt, ms(1_000), batcher.call(input)));
         join_all(callers).await;
     });
@@ -128,9 +131,9 @@ fn answered_in_time(concurrency: Option<usize>) -> usize {
             clock.sleep(ms(50)).await;
             inputs.into_iter().map(Ok::<_, ()>).collect()
         };
-        let mut builder = Batcher::builder(&rt, infer).max_size(64).max_delay(ms(5));
+        let mut builder = Batcher::builder_in_order(&rt, infer).max_size(64).max_delay(ms(5));
         if let Some(calls) = concurrency {
-            builder = builder.concurrency(calls);
+            builder = builder.concurrency(calls).timeout(HOUR);
         }
         let batcher = builder.build().unwrap();
 

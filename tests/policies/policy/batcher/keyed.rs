@@ -7,15 +7,16 @@ use std::sync::{Arc, Mutex};
 use futures::future::{join_all, try_join_all};
 use mtaio::error::{FlattenErr, find_cause, is_timed_out};
 use mtaio::policy::{Batcher, BatcherError, Policy};
+use mtaio::time::timeout;
 use mtaio::{GiveUp, RetryAfter, Retryable, Runtime};
-use mtaio_test::{LONG, ms, on_every_runtime};
+use mtaio_test::{LONG, in_virtual_time, ms, on_every_runtime};
 
 async fn rows_reach_their_callers_in_any_order<R: Runtime>(rt: R) {
     let queries = Arc::new(Mutex::new(Vec::new()));
     let seen = Arc::clone(&queries);
     let load = async move |ids: Vec<u32>| {
         seen.lock().unwrap().push(ids);
-        anyhow::Ok([(1, "ada"), (9, "not asked for"), (3, "eve"), (1, "a second row")])
+        anyhow::Ok([(1, "ada"), (9, "not asked for"), (3, "eve"), (9, "nor again")])
     };
     let users = Batcher::builder_keyed(&rt, load).max_size(4).max_delay(LONG).build().unwrap();
 
@@ -24,6 +25,38 @@ async fn rows_reach_their_callers_in_any_order<R: Runtime>(rt: R) {
     assert_eq!(*queries.lock().unwrap(), [[3, 2, 1]]);
     assert_eq!(users.stats().inputs, 4);
 }
+
+async fn two_rows_for_one_key_fail_only_its_callers<R: Runtime>(rt: R) {
+    let load = async |_: Vec<u32>| anyhow::Ok([(1, "tea"), (2, "milk"), (1, "coffee")]);
+    let orders = Batcher::builder_keyed(&rt, load).max_size(4).max_delay(LONG).build().unwrap();
+
+    let (one, two, again, three) =
+        futures::join!(orders.call(1), orders.call(2), orders.call(1), orders.call(3));
+    assert_eq!((two.unwrap(), three.unwrap()), (Some("milk"), None));
+    for error in [one.unwrap_err(), again.unwrap_err()] {
+        assert!(matches!(error, BatcherError::Mismatched { inputs: 1, results: 2 }), "{error:?}");
+        assert_eq!(error.to_string(), "the batch function returned 2 results for one input");
+        assert!(!error.is_retryable());
+    }
+}
+
+async fn a_hung_batch_cannot_keep_its_slot<R: Runtime>(rt: R) {
+    let load = async |ids: Vec<u32>| {
+        if ids == [13] {
+            pending::<()>().await;
+        }
+        anyhow::Ok(ids.into_iter().map(|id| (id, id)))
+    };
+    let builder = || Batcher::builder_keyed(&rt, load).concurrency(1);
+    assert_eq!(builder().build().unwrap_err().field(), "timeout");
+
+    let users = builder().timeout(ms(5_000)).build().unwrap();
+    timeout(&rt, ms(100), users.call(13)).await.unwrap_err();
+    assert_eq!(users.call(1).await.unwrap(), Some(1));
+    assert_eq!(users.stats().timed_out, 1);
+}
+
+in_virtual_time!(seeds = 5; a_hung_batch_cannot_keep_its_slot);
 
 async fn every_caller_gets_the_error_and_nothing_is_cached<R: Runtime>(rt: R) {
     let calls = crate::policy::Count::default();
@@ -88,7 +121,7 @@ async fn a_policy_inside_and_an_enum_outside_need_no_conversion<R: Runtime>(rt: 
 async fn a_panic_among_the_rows_fails_only_its_batch<R: Runtime>(rt: R) {
     let decode = |id: u32| if id == 13 { panic!("a corrupt row") } else { (id, id) };
     let load = async move |ids: Vec<u32>| anyhow::Ok(ids.into_iter().map(decode));
-    let users = Batcher::builder_keyed(&rt, load).concurrency(1).build().unwrap();
+    let users = Batcher::builder_keyed(&rt, load).concurrency(1).timeout(LONG).build().unwrap();
 
     let error = users.call(13).await.unwrap_err();
     assert!(matches!(error, BatcherError::Panicked { message } if message == "a corrupt row"));
@@ -98,6 +131,7 @@ async fn a_panic_among_the_rows_fails_only_its_batch<R: Runtime>(rt: R) {
 on_every_runtime!(
     seeds = 5;
     rows_reach_their_callers_in_any_order,
+    two_rows_for_one_key_fail_only_its_callers,
     every_caller_gets_the_error_and_nothing_is_cached,
     an_anyhow_error_keeps_its_type_and_its_meaning,
     a_policy_inside_and_an_enum_outside_need_no_conversion,

@@ -16,7 +16,7 @@ use mtaio_test::{
 
 /// Each caller gets its whole batch. One that contains 13 hangs.
 fn echo<R: Runtime>(rt: &R) -> BatcherBuilder<usize, Vec<usize>, ()> {
-    Batcher::builder(rt, async |inputs: Vec<usize>| {
+    Batcher::builder_in_order(rt, async |inputs: Vec<usize>| {
         if inputs.contains(&13) {
             pending::<()>().await;
         }
@@ -97,7 +97,7 @@ async fn only_the_call_itself_counts_against_the_timeout<R: Runtime>(rt: R) {
         clock.sleep(ms(80)).await;
         vec![Ok::<_, ()>(()); inputs.len()]
     };
-    let builder = Batcher::builder(&rt, slow).max_size(2).max_delay(ms(500));
+    let builder = Batcher::builder_in_order(&rt, slow).max_size(2).max_delay(ms(500));
     let batcher = builder.concurrency(1).timeout(ms(100)).build().unwrap();
 
     // Neither does the deadline of the caller that opens the first batch.
@@ -117,7 +117,7 @@ async fn shutdown_sends_the_open_batch_and_waits_for_abandoned_ones<R: Runtime>(
         }
         vec![Ok::<_, ()>(()); inputs.len()]
     };
-    let batcher = Batcher::builder(&rt, write).max_delay(LONG * 100).build().unwrap();
+    let batcher = Batcher::builder_in_order(&rt, write).max_delay(LONG * 100).build().unwrap();
     let mut abandoned = batcher.call(1);
     assert!(poll_once(&mut abandoned).await.is_pending());
     batcher.flush();

@@ -155,8 +155,9 @@ fn a_shutdown_that_is_cancelled_at_any_await_still_sends_every_batch() {
             clock.sleep(ms(5)).await;
             inputs.into_iter().map(Ok::<_, ()>).collect::<Vec<_>>()
         };
-        let batcher = Batcher::builder(&rt, echo).max_size(2).max_delay(LONG).concurrency(1);
-        let batcher = batcher.build().unwrap();
+        let batcher =
+            Batcher::builder_in_order(&rt, echo).max_size(2).max_delay(LONG).concurrency(1);
+        let batcher = batcher.timeout(LONG).build().unwrap();
         let calls = rt.spawn(join_all((0..5).map(|input| batcher.call(input))));
         rt.sleep(ms(1)).await;
 
