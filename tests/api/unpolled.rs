@@ -143,7 +143,12 @@ async fn policies(rt: DynRuntime) {
         let own = rt.clone();
         let load =
             move |keys: Vec<u32>| work(&own).map(|_| keys.into_iter().map(ok).collect::<Vec<_>>());
-        Batcher::builder(rt, load).max_size(2).concurrency(1).build().unwrap()
+        Batcher::builder_in_order(rt, load)
+            .max_size(2)
+            .concurrency(1)
+            .timeout(100 * LONG)
+            .build()
+            .unwrap()
     };
     let debouncer = async || {
         let own = rt.clone();

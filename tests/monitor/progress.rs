@@ -36,7 +36,7 @@ fn a_batch_has_failed_only_if_all_of_its_inputs_have() {
             }
             Vec::from_iter(ids.into_iter().map(|id| if id < 10 { Ok(id) } else { Err("503") }))
         };
-        let batcher = Batcher::builder(&rt, look_up).timeout(SECOND).build().unwrap();
+        let batcher = Batcher::builder_in_order(&rt, look_up).timeout(SECOND).build().unwrap();
         for (ids, failed) in [([1, 2], 0.0), ([1, 10], 0.0), ([10, 11], 1.0), ([0, 1], 2.0)] {
             join_all(ids.map(|id| batcher.call(id))).await;
             assert_eq!(read(batcher.stats(), "mtaio_bulk_failed_total"), [failed], "{ids:?}");

@@ -235,7 +235,7 @@ fn policy_metrics() {
                 ("retry_budget_refused_total", 0.0),
             ],
         );
-        let bulk = Batcher::builder(&rt, async |inputs: Vec<u32>| {
+        let bulk = Batcher::builder_in_order(&rt, async |inputs: Vec<u32>| {
             inputs.into_iter().map(Ok::<_, String>).collect()
         });
         let bulk = bulk.max_size(2).max_delay(ms(1)).build().unwrap();

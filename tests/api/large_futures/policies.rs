@@ -154,7 +154,7 @@ async fn endpoints_stream_items(rt: Tokio) {
 }
 
 async fn batcher(rt: Tokio) {
-    let batcher = Batcher::builder(&rt, |_: Vec<()>| large(vec![Ok::<(), ()>(())]));
+    let batcher = Batcher::builder_in_order(&rt, |_: Vec<()>| large(vec![Ok::<(), ()>(())]));
     batcher.build().unwrap().call(()).await.unwrap();
 }
 

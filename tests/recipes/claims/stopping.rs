@@ -46,8 +46,8 @@ fn a_batchers_shutdown_skips_the_delay_but_keeps_the_concurrency_limit() {
             clock.sleep(SECOND).await;
             vec![Ok::<_, ()>(sent_after); rows.len()]
         };
-        let builder = Batcher::builder(&rt, write).max_size(2).max_delay(MINUTE);
-        let batcher = builder.concurrency(1).build().unwrap();
+        let builder = Batcher::builder_in_order(&rt, write).max_size(2).max_delay(MINUTE);
+        let batcher = builder.concurrency(1).timeout(MINUTE).build().unwrap();
 
         let (_, _, last, ()) =
             futures::join!(batcher.call(1), batcher.call(2), batcher.call(3), batcher.shutdown());

@@ -90,7 +90,8 @@ async fn a_hedged_call_and_a_borrowing_loader_see_their_callers_task_locals() {
 
 #[tokio::test(start_paused = true)]
 async fn a_batch_function_and_a_debounced_call_see_no_task_locals() {
-    let batcher = Batcher::builder(&StrictTokio, async |_: Vec<()>| vec![anyhow::Ok(tenant())]);
+    let batcher =
+        Batcher::builder_in_order(&StrictTokio, async |_: Vec<()>| vec![anyhow::Ok(tenant())]);
     let batcher = batcher.build().unwrap();
     assert_eq!(TENANT.scope(1, batcher.call(())).await.unwrap(), None);
 

@@ -401,7 +401,8 @@ async fn other_guards_and_runs_continue<R: Runtime>(rt: R) {
 async fn calls_waiting_in_a_batch_are_flushed<R: Runtime>(rt: R) {
     let writer = Writer::new(&rt, Flush::Succeeds);
     let echo = async |rows: Vec<u64>| rows.into_iter().map(Ok::<_, String>).collect::<Vec<_>>();
-    let batcher = Batcher::builder(&rt, echo).max_delay(ms(50)).build().expect("valid settings");
+    let batcher =
+        Batcher::builder_in_order(&rt, echo).max_delay(ms(50)).build().expect("valid settings");
     let shared = batcher.clone();
     let rows = pipeline::<String>()
         .batch_each(Batch::size(100).within(ms(1_000)), echo)

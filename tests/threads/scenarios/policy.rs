@@ -59,7 +59,7 @@ fn a_call_gets_the_first_or_the_new_settings_and_a_later_one_the_new() {
 fn each_caller_of_a_batcher_gets_its_own_result() {
     check(async |rt| {
         let echo = async |ids: Vec<u32>| ids.into_iter().map(Ok::<_, ()>).collect::<Vec<_>>();
-        let batcher = Batcher::builder(&rt, echo).max_size(2).build()?;
+        let batcher = Batcher::builder_in_order(&rt, echo).max_size(2).build()?;
 
         let (results, _) = race!(
             on_threads([1, 2], async |id| batcher.call(id).await.unwrap()),
@@ -79,8 +79,8 @@ fn a_batchers_shutdown_sends_and_awaits_every_accepted_input() {
             switch();
             ids.iter().map(|_| Ok::<_, ()>(counted.increment())).collect::<Vec<_>>()
         };
-        let batcher = Batcher::builder(&rt, write).max_size(2).max_delay(NEVER).concurrency(1);
-        let batcher = batcher.build()?;
+        let batcher = Batcher::builder_in_order(&rt, write).max_size(2).max_delay(NEVER).concurrency(1);
+        let batcher = batcher.timeout(NEVER).build()?;
 
         let (results, by_the_end) =
             race!(on_threads([1, 2, 3], async |id| batcher.call(id).await), {

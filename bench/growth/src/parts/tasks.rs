@@ -88,7 +88,7 @@ pub(super) fn parts() -> Vec<Part> {
             let same = async |items: Vec<usize>| {
                 items.into_iter().map(Ok::<_, Infallible>).collect::<Vec<_>>()
             };
-            let batcher = Batcher::builder(&rt, same).max_size(n).build()?;
+            let batcher = Batcher::builder_in_order(&rt, same).max_size(n).build()?;
             let calls: Vec<_> = (0..n).map(|item| rt.spawn(batcher.call(item))).collect();
             for call in calls {
                 call.await??;

@@ -167,7 +167,7 @@ pub(super) async fn search(service: &Service) {
 pub(super) async fn lookups(service: &Service) {
     let Service { rt, tally, .. } = service;
     let counted = tally.clone();
-    let batcher = Batcher::builder(rt, move |ids: Vec<u32>| {
+    let batcher = Batcher::builder_in_order(rt, move |ids: Vec<u32>| {
         counted.count("bulk_batches_total lookups");
         async move { ids.into_iter().map(Ok::<_, &str>).collect::<Vec<_>>() }
     });
