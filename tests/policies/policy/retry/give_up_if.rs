@@ -194,8 +194,7 @@ async fn a_hedge_that_ends_in_a_permanent_error_is_not_retried<R: Runtime>(rt: R
 
 async fn endpoints_are_blamed_only_for_other_errors<R: Runtime>(rt: R) {
     let policy = policy(&rt, &PolicySettings::default());
-    let endpoints = Endpoints::in_order(["a", "b"]).free_failover();
-    let endpoints = endpoints.build(&rt).expect("valid settings");
+    let endpoints = Endpoints::in_order(["a", "b"]).build(&rt).expect("valid settings");
     let call = async |error: fn() -> io::Error| {
         let only_b = async move |host: Arc<&str>, _| (*host == "b").then_some(()).ok_or_else(error);
         endpoints.run(&policy, only_b).await.is_ok()

@@ -42,9 +42,9 @@ async fn few_callers_wait_in_vain_during_a_long_hang<R: Runtime>(rt: R) {
 }
 
 #[test]
-fn by_default_every_caller_waits_in_vain() {
+fn without_the_limit_every_caller_waits_in_vain() {
     Sim::run(0, |rt| async move {
-        let hosts = || Endpoints::in_order(0..2).build(&rt).unwrap();
+        let hosts = || Endpoints::in_order(0..2).max_silence(None).build(&rt).unwrap();
         for guard in [
             Guard::Breaker(CircuitBreaker::builder(&rt).build().unwrap()),
             Guard::Policy(standard(&rt)),
@@ -95,7 +95,7 @@ fn the_limit_outlasts_a_reload_that_enables_the_breaker_and_a_hedge() {
 #[test]
 fn an_endpoint_that_joins_later_has_the_limit() {
     Sim::run(0, |rt| async move {
-        let hosts = Endpoints::in_order([1]).max_silence(LIMIT).build(&rt).unwrap();
+        let hosts = Endpoints::in_order([1]).build(&rt).unwrap();
         hosts.replace(0..2).unwrap();
         let guard = Guard::Endpoints(hosts, standard(&rt));
 

@@ -48,7 +48,7 @@ enum Guard {
 
 impl Guard {
     fn all(rt: &impl Runtime) -> [Self; 3] {
-        let hosts = Endpoints::in_order(0..2).max_silence(LIMIT).build(rt).unwrap();
+        let hosts = Endpoints::in_order(0..2).build(rt).unwrap();
         [
             Self::Breaker(CircuitBreaker::builder(rt).max_silence(LIMIT).build().unwrap()),
             Self::Policy(standard(rt).max_silence(LIMIT).unwrap()),

@@ -59,7 +59,7 @@ fn long_streams_return_to_the_primary_after_a_short_outage() {
     Sim::run(0, async |rt| {
         let server = Server::new(&rt);
         let policy = Policy::builder(&rt).retry(retry()).build().unwrap().boxed();
-        let endpoints = Endpoints::in_order([0, 1]).free_failover().build(&rt).unwrap();
+        let endpoints = Endpoints::in_order([0, 1]).build(&rt).unwrap();
         let outage = 60 * PER_SECOND..62 * PER_SECOND;
         let calls = outage.end + 600 * PER_SECOND;
 
