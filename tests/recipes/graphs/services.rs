@@ -219,7 +219,7 @@ impl World {
         }
 
         let urls = urls.iter().map(|url| url.parse()).collect::<Result<Vec<BaseUrl>, _>>()?;
-        let instances = Endpoints::least_busy(urls).free_failover().build(host)?;
+        let instances = Endpoints::least_busy(urls).build(host)?;
         Ok(Next::DefaultService(layer.upstream_endpoints(&instances).wrap(http), None))
     }
 

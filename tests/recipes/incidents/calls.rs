@@ -109,7 +109,7 @@ pub(super) fn breaker_forced_open(service: &Service) -> Result<()> {
 
 pub(super) fn endpoints(service: &Service, faults: [Fault; 2]) -> Result<()> {
     let regions = faults.map(|fault| service.dependency(fault));
-    let regions = Endpoints::in_order(regions).free_failover().build(&service.rt)?;
+    let regions = Endpoints::in_order(regions).build(&service.rt)?;
     let watched = regions.clone();
     service.registry.watch("regions", move || watched.stats())?;
 

@@ -147,9 +147,6 @@ where
         Order::InOrder => Endpoints::in_order(list),
         Order::LeastBusy => Endpoints::least_busy(list),
     };
-    if matches!(plan.client, Client::Upstreams(_)) {
-        builder = builder.free_failover();
-    }
 
     let max_wait = plan.max_wait();
     let start = plan.first_limit;
