@@ -8,9 +8,9 @@ use std::time::Duration;
 use serde::de::{Deserializer, Error};
 
 pub(crate) use self::value::{AnyValue, Value};
+use super::Refusal;
 pub(crate) use super::reading::Part;
 use super::reading::{Mistake, record_size};
-use super::{Refusal, SIZE, TIME};
 
 /// Implements the serde traits for [`Setting`] types. Deserialization starts from the given defaults.
 macro_rules! serde_by_setting {
@@ -55,12 +55,13 @@ macro_rules! sections {
 }
 pub(crate) use sections;
 
-/// Implements [`Setting`] for scalar types, given a description of the expected value, a parser and a formatter.
+/// Implements [`Setting`] for scalar types, given a parser and a formatter. The parser's error
+/// describes the expected value.
 macro_rules! values {
-    ($($name:ty: $expected:expr, $read:expr, $write:expr;)+) => { $(
+    ($($name:ty: $read:expr, $write:expr;)+) => { $(
         impl $crate::format::data::Setting for $name {
             fn read(&mut self, path: &str, value: Value) -> Result<(), $crate::format::Mistake> {
-                $crate::format::data::set(self, $read(&value), path, &value, $expected)
+                $crate::format::data::set(self, $read(&value), path, &value)
             }
 
             fn write(&self) -> Value {
@@ -110,24 +111,23 @@ pub(crate) trait Setting {
 /// Sets `setting` to the parsed value, or returns an error if parsing failed.
 pub(crate) fn set<T>(
     setting: &mut T,
-    parsed: Option<T>,
+    parsed: Result<T, &'static str>,
     path: &str,
     value: &Value,
-    expected: &'static str,
 ) -> Result<(), Mistake> {
-    *setting = parsed.ok_or_else(|| refusal(path, value, expected))?;
+    *setting = parsed.map_err(|expected| refusal(path, value, expected))?;
     Ok(())
 }
 
 values! {
-    bool: "true or false", Value::parse, |flag: &bool| Value::Flag(*flag);
-    f64: "a number", Value::parse, |number: &f64| Value::Number(*number);
-    u32: "a whole number", Value::parse, |number: &u32| Value::Number(f64::from(*number));
-    usize: "a whole number", Value::parse, |number: &usize| Value::Number(*number as f64);
-    String: "text", |value: &Value| value.text().map(str::to_owned),
+    bool: |value: &Value| value.parse().ok_or("true or false"), |flag: &bool| Value::Flag(*flag);
+    f64: |value: &Value| value.parse().ok_or("a number"), |number: &f64| Value::Number(*number);
+    u32: Value::count, |number: &u32| Value::Number(f64::from(*number));
+    usize: Value::count, |number: &usize| Value::Number(*number as f64);
+    String: |value: &Value| value.text().map(str::to_owned).ok_or("text"),
         |text: &String| Value::Text(text.clone());
-    u64: SIZE, Value::size, |number: &u64| Value::Number(*number as f64);
-    Duration: TIME, Value::time, |time: &Duration| Value::Text(format!("{time:?}"));
+    u64: Value::size, |number: &u64| Value::Number(*number as f64);
+    Duration: Value::time, |time: &Duration| Value::Text(format!("{time:?}"));
 }
 
 impl<T: Setting + Default> Setting for Option<T> {

@@ -1,42 +1,39 @@
 //! Reads settings files, coping with the ways editors save them.
 
+use std::borrow::Cow;
 use std::error::Error;
 use std::path::Path;
 use std::time::Duration;
-use std::{fs, str, thread};
+use std::{fs, thread};
 
 type AnyError = Box<dyn Error + Send + Sync>;
 
 /// The delay between two reads of a file that has changed.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// Reads a file as UTF-8, with or without a byte order mark, or as UTF-16 with one.
+/// Reads a file as UTF-8, unless a byte order mark says that it is UTF-16.
 pub(super) fn read(path: &Path) -> Result<String, AnyError> {
     let bytes = fs::read(path)?;
-    match &*bytes {
-        [0xFF, 0xFE, text @ ..] => utf16(text, u16::from_le_bytes),
-        [0xFE, 0xFF, text @ ..] => utf16(text, u16::from_be_bytes),
-        [0xEF, 0xBB, 0xBF, text @ ..] => utf8(text),
-        text => utf8(text),
+    let (text, is_malformed) = decode(&bytes);
+    if is_malformed {
+        let valid = text.chars().take_while(|char| *char != char::REPLACEMENT_CHARACTER);
+        let line = 1 + valid.filter(|char| *char == '\n').count();
+        return Err(format!("line {line} is not UTF-8: save the file as UTF-8").into());
     }
+    Ok(text.into_owned())
 }
 
-fn utf8(text: &[u8]) -> Result<String, AnyError> {
-    str::from_utf8(text).map(str::to_owned).map_err(|error| {
-        let valid = &text[..error.valid_up_to()];
-        let line = 1 + valid.iter().filter(|byte| **byte == b'\n').count();
-        format!("line {line} is not UTF-8: save the file as UTF-8").into()
-    })
+#[cfg(feature = "serde")]
+fn decode(bytes: &[u8]) -> (Cow<'_, str>, bool) {
+    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(bytes);
+    (text, is_malformed)
 }
 
-fn utf16(text: &[u8], unit: fn([u8; 2]) -> u16) -> Result<String, AnyError> {
-    let units = text.chunks(2).map(|pair| match pair {
-        [first, second] => unit([*first, *second]),
-        // An odd trailing byte becomes a lone surrogate, so that decoding fails.
-        _ => 0xD800,
-    });
-    let text: Result<String, _> = char::decode_utf16(units).collect();
-    text.map_err(|_| "the file is no valid UTF-16: save it as UTF-8".into())
+/// The `serde` feature brings in the decoder for UTF-16.
+#[cfg(not(feature = "serde"))]
+fn decode(bytes: &[u8]) -> (Cow<'_, str>, bool) {
+    let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
+    (String::from_utf8_lossy(bytes), std::str::from_utf8(bytes).is_err())
 }
 
 /// The maximum number of rereads, which is low because they block the caller.

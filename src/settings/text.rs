@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::config::ConfigError;
 #[cfg(feature = "serde")]
 use crate::format::data::{Value, serde_by_setting, values};
-use crate::format::{BYTES, SIZE, TIME, parse_bytes, parse_duration};
+use crate::format::{BYTES, TIME, parse_bytes, parse_duration};
 
 /// A duration that is written with its unit: `250ms`, `1m 30s`. Use it in your own settings.
 ///
@@ -24,7 +24,8 @@ use crate::format::{BYTES, SIZE, TIME, parse_bytes, parse_duration};
 #[doc(alias = "humantime")]
 pub struct HumanDuration(pub Duration);
 
-/// Reads numbers with the units `ns`, `us`, `ms`, `s`, `m` or `min`, `h` and `d`.
+/// Reads numbers with the units `ns`, `us`, `ms`, `s`, `m`, `h` and `d`, or with names such as `sec`
+/// and `minutes`, in any case.
 impl FromStr for HumanDuration {
     type Err = ConfigError;
 
@@ -57,12 +58,13 @@ impl fmt::Display for HumanDuration {
 pub struct ByteSize(pub u64);
 
 /// Reads a number with the unit `B`, `KiB`, `MiB`, `GiB`, `TiB`, `kB`, `MB`, `GB`, `TB` or none.
+/// A number of single bytes must be whole.
 impl FromStr for ByteSize {
     type Err = ConfigError;
 
     fn from_str(text: &str) -> Result<Self, ConfigError> {
-        let refuse = || ConfigError::new("size", format!("{text:?}"), SIZE);
-        parse_bytes(text).map(Self).ok_or_else(refuse)
+        let refuse = |expected| ConfigError::new("size", format!("{text:?}"), expected);
+        parse_bytes(text).map(Self).map_err(refuse)
     }
 }
 
@@ -83,8 +85,8 @@ serde_by_setting! {
 
 #[cfg(feature = "serde")]
 values! {
-    HumanDuration: TIME, Value::parse, |time: &HumanDuration| Value::Text(time.to_string());
-    // Don't use `Value::parse`, because it would accept the number 1.5 and round it down to one byte.
-    ByteSize: SIZE, |value: &Value| value.size().map(ByteSize),
+    HumanDuration: |value: &Value| value.time().map(HumanDuration),
+        |time: &HumanDuration| Value::Text(time.to_string());
+    ByteSize: |value: &Value| value.size().map(ByteSize),
         |size: &ByteSize| Value::Text(size.to_string());
 }

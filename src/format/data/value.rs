@@ -7,13 +7,16 @@ use serde::ser::{Serialize, Serializer};
 
 use super::join;
 use crate::format::reading::Part;
-use crate::format::{parse_bytes, parse_duration};
+use crate::format::{SIZE, TIME, parse_bytes, parse_duration};
 
 /// A value in a file.
 #[derive(Debug)]
 pub(crate) enum Value {
     Flag(bool),
     Number(f64),
+    /// A number from 1 to 999 with a decimal point. It isn't a count, because the format reads
+    /// `10.000` as 10.0.
+    Decimal(f64),
     Text(String),
     Table(Vec<(String, Self)>),
     /// A null value, which is how YAML represents an empty section.
@@ -27,6 +30,7 @@ impl fmt::Display for Value {
         match self {
             Self::Flag(flag) => write!(f, "{flag}"),
             Self::Number(number) => write!(f, "{number}"),
+            Self::Decimal(number) => write!(f, "{number:?}"),
             Self::Text(text) => write!(f, "{text:?}"),
             Self::Table(_) => f.write_str("a table"),
             Self::Null => f.write_str("null"),
@@ -107,7 +111,8 @@ impl<'de> Visitor<'de> for AnyValue<'_> {
     }
 
     fn visit_f64<E: Error>(self, number: f64) -> Result<Value, E> {
-        self.take(Value::Number(number))
+        let may_be_grouped = (1.0..1_000.0).contains(&number);
+        self.take(if may_be_grouped { Value::Decimal(number) } else { Value::Number(number) })
     }
 
     fn visit_str<E: Error>(self, text: &str) -> Result<Value, E> {
@@ -153,7 +158,7 @@ impl Serialize for Value {
             Self::Number(number) if number.fract() == 0.0 && *number >= 0.0 => {
                 serializer.serialize_u64(*number as u64)
             }
-            Self::Number(number) => serializer.serialize_f64(*number),
+            Self::Number(number) | Self::Decimal(number) => serializer.serialize_f64(*number),
             Self::Text(text) => serializer.serialize_str(text),
             Self::Null => serializer.serialize_unit(),
             Self::Other(kind) => serializer.serialize_str(kind),
@@ -174,7 +179,7 @@ impl Value {
         }
     }
 
-    pub(super) fn text(&self) -> Option<&str> {
+    pub(crate) fn text(&self) -> Option<&str> {
         if let Self::Text(text) = self { Some(text) } else { None }
     }
 
@@ -183,17 +188,31 @@ impl Value {
         self.text().map_or_else(|| self.to_string().parse(), str::parse).ok()
     }
 
-    pub(crate) fn size(&self) -> Option<u64> {
-        self.text().map_or_else(|| self.parse(), parse_bytes)
+    pub(super) fn count<T: FromStr>(&self) -> Result<T, &'static str> {
+        self.parse().ok_or_else(|| {
+            if self.to_string().contains(['.', ',']) {
+                "a whole number without a decimal point or thousands separator"
+            } else {
+                "a whole number"
+            }
+        })
+    }
+
+    pub(crate) fn size(&self) -> Result<u64, &'static str> {
+        match self {
+            Self::Text(text) => parse_bytes(text),
+            Self::Number(_) | Self::Decimal(_) => parse_bytes(&self.to_string()),
+            _ => Err(SIZE),
+        }
     }
 
     /// Whether this is a string such as `64 MiB`.
     pub(super) fn is_size_with_unit(&self) -> bool {
         let has_unit = |text: &&str| text.ends_with(char::is_alphabetic);
-        self.text().filter(has_unit).and_then(parse_bytes).is_some()
+        self.text().filter(has_unit).is_some_and(|text| parse_bytes(text).is_ok())
     }
 
-    pub(super) fn time(&self) -> Option<Duration> {
-        self.text().and_then(parse_duration)
+    pub(crate) fn time(&self) -> Result<Duration, &'static str> {
+        self.text().and_then(parse_duration).ok_or(TIME)
     }
 }

@@ -126,8 +126,11 @@ fn text_is_read_in_utf_8_and_utf_16() {
     }
     file.save(b"{\n\n\"policies\": { \"gr\xf6\xdfe\": {} } }");
     assert!(file.open().unwrap_err().ends_with(": line 3 is not UTF-8: save the file as UTF-8"));
-    file.save(b"\xff\xfe{");
-    assert!(file.open().unwrap_err().ends_with(": the file is no valid UTF-16: save it as UTF-8"));
+    // UTF-16 with half a code unit, and with a lone surrogate.
+    for bytes in [&b"\xff\xfe{"[..], b"\xfe\xff\0{\xd8\0\0}"] {
+        file.save(bytes);
+        assert!(file.open().unwrap_err().ends_with(": save the file as UTF-8"));
+    }
 }
 
 /// In YAML, an empty file or section is null.

@@ -100,6 +100,13 @@ fn times_are_read_exactly() {
         ("1h2min", ms(3_720_000)),
         ("2d", ms(172_800_000)),
         ("1.5s", ms(1_500)),
+        ("1.500ms", nanos(1_500_000)),
+        (".5s", ms(500)),
+        ("2 minutes", ms(120_000)),
+        ("30 sec", ms(30_000)),
+        ("500MS", ms(500)),
+        ("5M", ms(300_000)),
+        ("1 Day 2 hours 1 second", ms(93_601_000)),
         (" 0.1 us ", nanos(100)),
         ("3153600000s", Duration::from_secs(3_153_600_000)),
         ("3153599999.999999999s", Duration::new(3_153_599_999, 999_999_999)),
@@ -107,13 +114,55 @@ fn times_are_read_exactly() {
         let file = format!(r#"{{ "deadline": false, "timeout": "{text}" }}"#);
         assert_eq!(read(&file).unwrap().timeout, Some(time), "{text}");
     }
-    for text in ["", " ", "5", "s", "5 parsecs", "-1s", "1..5s", "1s 5", "1e3s", "999999999999999d"]
-    {
+    let malformed = ["", " ", "5", "s", ".s", "5.s", "-1s", "1..5s", "1s 5", "1 30s", "1e3s"];
+    let too_long = ["999999999999999d", "18446744073709551615s 1000ms"];
+    for text in malformed.into_iter().chain(too_long).chain(["5 parsecs", "1 month"]) {
         let file = format!(r#"{{ "timeout": "{text}" }}"#);
         let refused = read(&file).unwrap_err();
         assert!(
             refused.starts_with(&format!("invalid `timeout`: \"{text}\", expected a time with"))
         );
+    }
+}
+
+#[test]
+fn rates_are_read_as_people_type_them() {
+    for (text, count, period) in [
+        ("100/.5s", 200, 1_000),
+        ("100/sec", 100, 1_000),
+        ("100 / Minute", 100, 60_000),
+        ("3/2 hours", 3, 7_200_000),
+        ("1.5/min", 3, 120_000),
+        ("0.125/s", 1, 8_000),
+        ("1000.500/s", 2_001, 2_000),
+        // This is how a rate is written.
+        ("3.125/s", 25, 8_000),
+    ] {
+        let rate = Rate::new(count, ms(period)).unwrap();
+        assert_eq!(text.parse(), Ok(rate), "{text}");
+        assert_eq!(rate.to_string().parse(), Ok(rate), "{rate}");
+    }
+}
+
+#[test]
+fn a_number_that_may_have_a_thousands_separator_is_rejected() {
+    let rate = |text| format!(r#"{{ "rate_limits": {{ "a": {{ "rate": "{text}" }} }} }}"#);
+    let capacity = |text| format!(r#"{{ "caches": {{ "a": {{ "capacity": {text} }} }} }}"#);
+    let limit = |text| format!(r#"{{ "concurrency_limits": {{ "a": {{ "limit": {text} }} }} }}"#);
+    let read = |file: &str| serde_json::from_str::<ServiceSettings>(file);
+
+    let rates = ["1.000/min", "1.024/min", "2.500/s", "1,000/s"].map(rate);
+    let capacities = [r#""10.000""#, "10.000", r#""10,000""#, r#""1.5""#, r#""2.048 B""#];
+    let limits = ["1.000", r#""1.000""#].map(limit);
+    for file in rates.into_iter().chain(capacities.map(capacity)).chain(limits) {
+        let error = read(&file).expect_err(&file).to_string();
+        assert!(error.contains("thousands separator"), "{file}: {error}");
+    }
+    let error = "1.5".parse::<ByteSize>().unwrap_err().to_string();
+    assert!(error.contains("thousands separator") && error.contains("1.5 MiB"), "{error}");
+
+    for (text, entries) in [("1e4", 10_000), ("10000.0", 10_000), (r#""1.5 kB""#, 1_500)] {
+        assert_eq!(read(&capacity(text)).unwrap().cache("a").unwrap().capacity, entries);
     }
 }
 
