@@ -2,6 +2,7 @@ use std::hash::Hash;
 
 use mtaio_runtime::Runtime;
 
+use super::merge::Merge;
 use super::{CacheSettings, ServiceSettings};
 use crate::cache::{LayeredCache, TtlCache};
 use crate::config::ConfigError;
@@ -14,18 +15,20 @@ use crate::limit::{
 use crate::policy::tower::PolicyLayer;
 use crate::policy::{Policy, Stageable};
 
-/// A component that [`ServiceSettings::apply`] can change while it is in use: policies, limiters and caches.
+/// A component whose settings can change while it is in use: policies, limiters and caches.
 ///
-/// Implement it for your own types that contain such components.
+/// Implement it for your own types that contain such components, and pass the arguments on to them.
 pub trait Reload {
-    /// Checks the settings of this `name`, and returns a function that applies them.
+    /// Checks the fields of this `name` that differ between the `old` and the `new` settings, and
+    /// returns a function that applies them. If `old` lacks the name, all fields are applied.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] if there are no settings of this name, or if the component rejects them.
+    /// [`ConfigError`] if `new` has no settings of this name, or if the component rejects them.
     fn prepare<'a>(
         &'a self,
-        settings: &'a ServiceSettings,
+        old: &ServiceSettings,
+        new: &'a ServiceSettings,
         name: &str,
     ) -> Result<Change<'a>, ConfigError>;
 
@@ -39,19 +42,26 @@ pub trait Reload {
 /// A validated change, which can no longer fail.
 pub type Change<'a> = Box<dyn FnOnce() + 'a>;
 
-/// Implements [`Reload`] for components with an `apply` method, given each one's settings section and validation
-/// function.
+/// Implements [`Reload`] for components with `settings` and `apply` methods, given each one's
+/// section and validation function.
 macro_rules! reload {
     ($([$($generics:tt)*] $part:ty: $section:ident, $check:expr $(, counts_entries $counts:expr)?;)+) => {$(
         impl<$($generics)*> Reload for $part {
             fn prepare<'a>(
                 &'a self,
-                settings: &'a ServiceSettings,
+                old: &ServiceSettings,
+                new: &'a ServiceSettings,
                 name: &str,
             ) -> Result<Change<'a>, ConfigError> {
-                let new = settings.$section(name)?;
-                $check(self, new)?;
-                Ok(Box::new(move || drop(self.apply(new))))
+                let old = old.$section(name).ok();
+                let new = new.$section(name)?;
+                let settings = edited(self.settings(), old, new);
+                $check(self, &settings)?;
+
+                if old == Some(new) {
+                    return Ok(Box::new(|| ()));
+                }
+                Ok(Box::new(move || drop(self.apply(&settings))))
             }
 
             $(fn counts_entries(&self) -> bool {
@@ -80,4 +90,12 @@ reload! {
 #[cfg(feature = "tower")]
 reload! {
     [S: Stageable, P] PolicyLayer<S, P>: policy, Self::check;
+}
+
+/// Returns a component's `own` settings after the edit from `old` to `new`. A policy that wasn't
+/// built from settings has none, and rejects the result.
+fn edited<T: Merge>(own: impl Into<Option<T>>, old: Option<&T>, new: &T) -> T {
+    let Some((mut own, old)) = own.into().zip(old) else { return new.clone() };
+    own.merge(old, new);
+    own
 }

@@ -104,6 +104,12 @@ impl<K: Hash + Eq, V, R: Runtime, S> TtlCache<K, V, R, S> {
         self.functions.weigher.is_none()
     }
 
+    #[cfg(feature = "settings")]
+    pub(crate) fn settings(&self) -> CacheSettings {
+        let settings = self.lock(0).expiry.settings.clone();
+        CacheSettings { capacity: self.capacity.load(Ordering::Relaxed), ..settings }
+    }
+
     /// Applies new settings while the cache is in use. In-flight loads and their waiters are unaffected.
     ///
     /// | setting | what happens to cached entries |

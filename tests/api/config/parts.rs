@@ -117,7 +117,11 @@ fn settings(rt: &Sim, table: &mut Table) {
             none.window_limit("x").map(drop),
         ),
         ("settings::ServiceSettings::apply", "window_limits", none.apply(&[("x", &limiter)])),
-        ("settings::Reload::prepare", "window_limits", limiter.prepare(&none, "x").map(drop)),
+        (
+            "settings::Reload::prepare",
+            "window_limits",
+            limiter.prepare(&none, &none, "x").map(drop),
+        ),
     ] {
         table.refused(of, section, "no `x`", "settings of that name", refused);
     }

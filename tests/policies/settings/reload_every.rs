@@ -21,19 +21,18 @@ in_virtual_time!(
     mistakes_are_rejected_immediately,
     a_change_that_was_reloaded_before_it_started_is_applied,
     an_edit_is_applied_once_the_parser_finds_its_secret,
-    a_reload_replaces_the_cache_settings_that_code_gave,
 );
 on_every_real_runtime!(no_reload_hides_a_change_from_another);
 
 const PERIOD: Duration = Duration::from_secs(5);
 
-struct Service {
+pub(super) struct Service {
     path: PathBuf,
-    file: SettingsFile,
+    pub(super) file: SettingsFile,
 }
 
 impl Service {
-    fn new(text: &str) -> Self {
+    pub(super) fn new(text: &str) -> Self {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
         let path = env::temp_dir().join(format!("mtaio-reload-every-{}-{number}", process::id()));
@@ -46,7 +45,7 @@ impl Service {
         Self { path, file: file.unwrap() }
     }
 
-    fn write(&self, text: &str) {
+    pub(super) fn write(&self, text: &str) {
         fs::write(&self.path, text).unwrap();
     }
 
@@ -189,23 +188,6 @@ async fn an_edit_is_applied_once_the_parser_finds_its_secret<R: Runtime>(rt: R) 
         assert_eq!(rates(), [after; 2]);
     }
     assert_eq!(errors.try_iter().count(), 0);
-}
-
-async fn a_reload_replaces_the_cache_settings_that_code_gave<R: Runtime>(rt: R) {
-    let text = r#"{ "caches": { "prices": { "capacity": 10, "default_ttl": "1s" } } }"#;
-    let service = Service::new(text);
-    let builder = service.file.cache::<u32, u32>("prices").unwrap();
-    let prices = builder.stale_on_error(100 * PERIOD).build(&rt).unwrap();
-    let is_stale_served = async || {
-        prices.insert(1, 7);
-        rt.sleep(PERIOD).await;
-        prices.get_or_load(&1, async || Err::<u32, _>(io::Error::other("down"))).await.is_ok()
-    };
-    assert!(is_stale_served().await);
-
-    service.write(&format!("{text}\n"));
-    assert!(service.file.reload(&[("prices", &prices)]).unwrap());
-    assert!(!is_stale_served().await);
 }
 
 #[test]
