@@ -25,6 +25,11 @@ impl<K: Hash + Eq, V, R: Runtime> LayeredCache<K, V, R> {
         local.apply(&CacheSettings { capacity: capacity.min(MAX_CAPACITY), ..present })
     }
 
+    #[cfg(feature = "settings")]
+    pub(crate) fn settings(&self) -> LayeredSettings {
+        LayeredSettings { local_capacity: self.0.local.settings().capacity, ..self.0.settings }
+    }
+
     pub(crate) fn check(&self, settings: &LayeredSettings) -> Result<(), ConfigError> {
         let times = |of: LayeredSettings| {
             [
