@@ -82,7 +82,7 @@ macro_rules! merge {
             fn merge(&mut self, old: &Self, new: &Self) {
                 let Self { $($value,)* $($($section,)+)? } = self;
                 $(replace_if_changed($value, &old.$value, &new.$value);)*
-                $($($section.merge(&old.$section, &new.$section);)+)?
+                $($(Merge::merge($section, &old.$section, &new.$section);)+)?
             }
         }
     )+};

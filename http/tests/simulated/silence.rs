@@ -55,6 +55,7 @@ fn max_silence_reaches_upstreams_whichever_is_set_first() {
     Sim::run(0, |rt| async move {
         let new = || ClientLayer::new(&rt).unwrap();
         for layer in [
+            new().upstreams(URLS).unwrap(),
             new().max_silence(LIMIT).unwrap().upstreams(URLS).unwrap(),
             new().upstreams(URLS).unwrap().max_silence(LIMIT).unwrap(),
         ] {
@@ -63,6 +64,14 @@ fn max_silence_reaches_upstreams_whichever_is_set_first() {
             assert!(tally.served >= 270 && tally.failed == 0, "{tally:?}");
             assert!(calls > tally.left, "requests should return to the first host");
             visits.assert_served(HANG..);
+        }
+
+        for layer in [
+            new().max_silence(2 * HANG).unwrap().upstreams(URLS).unwrap(),
+            new().upstreams(URLS).unwrap().max_silence(2 * HANG).unwrap(),
+        ] {
+            let (visits, _) = hang(&rt, &layer, seconds(1)).await;
+            assert_eq!(visits.arrived(..HANG).served, 0, "the limit should replace the default");
         }
     });
 }
