@@ -66,6 +66,7 @@ pub struct Interval<R: Runtime = DynRuntime> {
 /// `try_spawn_every` does.
 #[doc(alias = "MissedTickBehavior")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
 pub enum MissedTick {
     /// Catches up by firing the missed ticks immediately. In the long run there are as many ticks as periods.
     #[default]
@@ -112,8 +113,7 @@ impl<R: Runtime> Interval<R> {
     }
 
     /// Creates an interval. This is what [`interval`] calls.
-    #[doc(hidden)]
-    pub fn with_runtime(rt: &R, period: Duration) -> Result<Self, ConfigError> {
+    pub(crate) fn with_runtime(rt: &R, period: Duration) -> Result<Self, ConfigError> {
         check_period("period", period)?;
         let timer = Mutex::new(Box::pin(Timer::new()));
         let missed = MissedTick::default();
