@@ -11,7 +11,7 @@ use crate::common::{Body, Reply, Server, get, ms, request, seconds, survives, wi
 use http::{Method, Request, Response};
 use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter, RateSettings};
 use mtaio::policy::{Hedge, HedgeSettings, OnlyRetryable, Policy, PolicySettings, Retry};
-use mtaio::settings::ServiceSettings;
+use mtaio::settings::{Reload, ServiceSettings};
 use mtaio::time::Jitter;
 use mtaio::{Retryable, Runtime, RuntimeExt};
 use mtaio_http::client::{Idempotent, RepeatBody, SentOnce, retry_after};
@@ -409,6 +409,27 @@ fn settings_change_while_a_client_is_in_use() {
 }
 
 /// The settings of a service come from one file, by the name of each part.
+#[test]
+fn a_reload_changes_only_the_edited_fields_of_a_client() {
+    Sim::run(0, |rt| async move {
+        let file = |timeout| {
+            let mut settings = ServiceSettings::default();
+            settings.policies.entry("users".to_owned()).or_default().timeout = Some(timeout);
+            settings
+        };
+        let layer = with(ClientLayer::new(&rt).unwrap(), |settings| settings.retry = None);
+        let edited = file(ms(2_000));
+        layer.prepare(&file(ms(5_000)), &edited, "users").unwrap()();
+
+        let start = rt.now();
+        let hung = tower::service_fn(|_: Request<Body>| {
+            std::future::pending::<std::io::Result<Response<Body>>>()
+        });
+        layer.layer(hung).send(get()).await.unwrap_err();
+        assert_eq!(rt.now() - start, ms(2_000));
+    });
+}
+
 #[test]
 fn a_file_of_settings_changes_a_client_or_nothing() {
     Sim::run(0, |rt| async move {

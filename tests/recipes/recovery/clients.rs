@@ -121,10 +121,13 @@ async fn respond(host: Host, server: Server, items: usize) -> io::Result<Respons
 fn settings(plan: &Plan) -> PolicySettings {
     // That is near the 95th percentile.
     let hedge = HedgeSettings { after: 2 * plan.latency, ..HedgeSettings::default() };
-    let standard =
-        PolicySettings { hedge: plan.has_hedge.then_some(hedge), ..PolicySettings::default() };
+    let standard = PolicySettings {
+        hedge: plan.has_hedge.then_some(hedge),
+        breaker: PolicySettings::default().breaker.filter(|_| plan.has_breaker),
+        ..PolicySettings::default()
+    };
     match plan.timeouts {
-        Timeouts::Standard => standard,
+        Timeouts::Standard | Timeouts::Unchanged => standard,
         Timeouts::Short => PolicySettings {
             deadline: Some(plan.patience),
             timeout: Some(plan.patience / 2),
@@ -242,7 +245,7 @@ impl Limiter {
             }),
         };
         match plan.timeouts {
-            Timeouts::Short => Ok(policy),
+            Timeouts::Short | Timeouts::Unchanged => Ok(policy),
             Timeouts::Standard => policy.max_silence((10 * SECOND).min(5 * plan.patience)),
         }
     }

@@ -19,6 +19,7 @@ const SERVICE: Plan = Plan {
     limit: Limit::None,
     first_limit: 4,
     has_hedge: false,
+    has_breaker: true,
     disturbance: Disturbance::Slowdown { factor: 10 },
     hits_all: true,
     duration: SECOND.saturating_mul(30),

@@ -37,6 +37,7 @@ pub(super) struct Plan {
     /// The `start` of an adaptive concurrency limit.
     pub(super) first_limit: u32,
     pub(super) has_hedge: bool,
+    pub(super) has_breaker: bool,
     pub(super) disturbance: Disturbance,
     /// Whether the disturbance hits every server or instance, or only the first.
     pub(super) hits_all: bool,
@@ -77,13 +78,15 @@ pub(super) enum Order {
     LeastBusy,
 }
 
-/// The guide's two ways to notice a hang before the callers leave.
+/// How a hang is noticed. The sweep uses the guide's two ways to do so before the callers leave.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Timeouts {
     /// An attempt gets half of the time that callers wait.
     Short,
     /// The standard policy's times, with `max_silence`.
     Standard,
+    /// The standard policy as it is.
+    Unchanged,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -162,6 +165,7 @@ impl Plan {
             // The guide starts below the capacity of a small service, and limits hedges.
             first_limit: (workers / client.servers() / instances).clamp(1, 20),
             has_hedge: rng.below(4) == 0 && limit != Limit::None,
+            has_breaker: true,
             disturbance,
             hits_all: rng.below(4) != 0,
             duration,
