@@ -254,7 +254,7 @@ fn invalid_settings_of_single_stages() {
     }
     on_a_runtime(|rt| {
         let batcher = || {
-            Batcher::builder(&rt, async |inputs: Vec<u8>| {
+            Batcher::builder_in_order(&rt, async |inputs: Vec<u8>| {
                 inputs.into_iter().map(Ok::<_, ()>).collect()
             })
         };
