@@ -150,19 +150,19 @@ fn a_duplicate_gets_the_first_response() {
                 }),
                 "201 /4 order 4",
             ),
+            (change(|request| drop(request.headers_mut().remove("user"))), "401"),
             // These are not protected.
-            (change(|request| drop(request.headers_mut().remove("user"))), "201 /5 order 5"),
             (
                 change(|request| drop(request.headers_mut().remove("idempotency-key"))),
-                "201 /6 order 6",
+                "201 /5 order 5",
             ),
-            (change(|request| *request.method_mut() = Method::GET), "201 /7 order 7"),
+            (change(|request| *request.method_mut() = Method::GET), "201 /6 order 6"),
             (post("\"a\"", "book"), first),
         ] {
             assert_eq!(ask(&service, request).await, expected);
         }
         rt.sleep(seconds(24 * 60 * 60)).await;
-        assert_eq!(ask(&service, post("\"a\"", "book")).await, "201 /8 order 8");
+        assert_eq!(ask(&service, post("\"a\"", "book")).await, "201 /7 order 7");
     });
 }
 

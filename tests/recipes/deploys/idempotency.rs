@@ -11,18 +11,19 @@ use http_body_util::Full;
 use mtaio::cache::MemoryNode;
 use mtaio_http::server::{IdempotencyKey, IdempotencyLayer};
 use mtaio_test::ms;
+use tower::util::BoxCloneSyncService;
 use tower::{Layer, ServiceExt, service_fn};
 
 use super::fleet::{Process, Release, SECOND, Sweep, service};
 use super::journal::{Fault, Outcome};
 
 type Body = Full<Bytes>;
-type User = fn(&Parts) -> Option<String>;
+/// The `user` function of a layer, or `None` if there is no such layer.
+type User = Option<fn(&Parts) -> Option<String>>;
+type Handler = BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>;
 
-const BY_NAME: User = |_| Some("ada".to_owned());
-const BY_NAME_AND_PATH: User = |request| Some(format!("ada {}", request.uri.path()));
-/// Lets every request pass through, as if the layer weren't there.
-const NO_LAYER: User = |_| None;
+const BY_NAME: User = Some(|_| Some("ada".to_owned()));
+const BY_NAME_AND_PATH: User = Some(|request| Some(format!("ada {}", request.uri.path())));
 
 #[derive(Clone, Copy)]
 struct Api {
@@ -31,22 +32,24 @@ struct Api {
     configure: fn(IdempotencyLayer) -> IdempotencyLayer,
 }
 
-const OLD: Api =
-    Api { outer: BY_NAME, inner: NO_LAYER, configure: IdempotencyLayer::outcomes_only };
+const OLD: Api = Api { outer: BY_NAME, inner: None, configure: IdempotencyLayer::outcomes_only };
 const BOTH: Api = Api { inner: BY_NAME_AND_PATH, ..OLD };
-const NEW: Api = Api { outer: NO_LAYER, ..BOTH };
+const NEW: Api = Api { outer: None, ..BOTH };
 
 impl Api {
     fn release(self, node: &MemoryNode) -> Release {
         let node = node.clone();
         Rc::new(move |process| {
-            let layer = |user: User| {
-                let layer = IdempotencyLayer::new(&process.host, node.client(), user);
-                layer.lease(2 * SECOND)?.keep_for(20 * SECOND).map(self.configure)
-            };
             let payer = process.clone();
-            let handler = service_fn(move |request| pay(request, payer.clone()));
-            let api = layer(self.outer)?.layer(layer(self.inner)?.layer(handler));
+            let mut api = Handler::new(service_fn(move |request| pay(request, payer.clone())));
+            for user in [self.inner, self.outer].into_iter().flatten() {
+                let layer = IdempotencyLayer::new(&process.host, node.client(), user);
+                let layer = layer.lease(2 * SECOND)?.keep_for(20 * SECOND).map(self.configure)?;
+
+                // The clients read only the heads.
+                let without_body = |response: Response<_>| response.map(|_| Body::default());
+                api = Handler::new(layer.layer(api).map_response(without_body));
+            }
 
             let process = process.clone();
             Ok(service(async move |number: u64| {

@@ -174,3 +174,21 @@ fn a_response_is_logged_only_if_it_exceeds_max_body() {
         assert!(warnings.iter().all(|text| text.contains("raise `max_body`")), "{warnings:?}");
     }
 }
+
+#[test]
+fn a_layer_outside_the_authentication_runs_no_handler_and_warns_once() {
+    let warnings = warnings_of(async |rt| {
+        let orders = Orders::new(&rt);
+        let node = MemoryNode::new(&rt, 1 << 20).unwrap();
+        let layer = IdempotencyLayer::new(&rt, node, |_: &Parts| None);
+
+        for layer in [layer.clone(), layer.clone().required(), layer] {
+            assert_eq!(ask(&orders.under(&layer), post("a", "book")).await, "401");
+            rt.sleep(seconds(120)).await;
+        }
+        assert_eq!(orders.count(), 0);
+    });
+
+    let [warning] = &warnings[..] else { panic!("expected one warning: {warnings:?}") };
+    assert!(warning.contains("inside the authentication layer"), "{warning}");
+}
