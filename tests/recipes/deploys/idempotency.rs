@@ -32,7 +32,7 @@ struct Api {
     configure: fn(IdempotencyLayer) -> IdempotencyLayer,
 }
 
-const OLD: Api = Api { outer: BY_NAME, inner: None, configure: IdempotencyLayer::outcomes_only };
+const OLD: Api = Api { outer: BY_NAME, inner: None, configure: |layer| layer };
 const BOTH: Api = Api { inner: BY_NAME_AND_PATH, ..OLD };
 const NEW: Api = Api { outer: None, ..BOTH };
 
@@ -117,8 +117,9 @@ fn another_user_function_needs_both_layers_for_one_keep_for() {
 }
 
 #[test]
-fn without_outcomes_only_the_outer_layer_stores_the_conflicts_of_the_inner_one() {
-    let storing_all = [OLD, BOTH, NEW].map(|api| Api { configure: |layer| layer, ..api });
+fn an_outer_layer_that_keeps_409_stores_the_conflicts_of_the_inner_one() {
+    let configure = |layer: IdempotencyLayer| layer.keep_if(|status| !status.is_server_error());
+    let storing_all = [OLD, BOTH, NEW].map(|api| Api { configure, ..api });
     deploy(&storing_all).assert_has(Fault::Unexpected, "stored 409");
 }
 
@@ -129,9 +130,8 @@ fn two_layers_with_the_same_user_reject_every_request() {
 
 #[test]
 fn another_fingerprint_rejects_the_retry_of_a_request_that_has_succeeded() {
-    let configure = |layer: IdempotencyLayer| {
-        layer.outcomes_only().fingerprint(|_, body| body.to_ascii_uppercase())
-    };
+    let configure =
+        |layer: IdempotencyLayer| layer.fingerprint(|_, body| body.to_ascii_uppercase());
     let outcome = deploy(&[OLD, Api { configure, ..OLD }]);
 
     outcome.assert_has(Fault::Unexpected, "422");

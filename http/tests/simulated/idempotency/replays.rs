@@ -39,14 +39,14 @@ fn only_a_replay_is_marked_as_one() {
 }
 
 #[test]
-fn outcomes_only_lets_a_client_correct_its_request() {
+fn a_client_can_correct_its_request_unless_keep_if_stores_the_error() {
     let correctable = ["400", "401", "403", "415", "422"].map(|status| (status, false, true));
     let outcomes = ["201", "303", "402", "404", "409", "410"].map(|status| (status, false, false));
     let delayed = [("409", true, true), ("202", true, false)];
     for (status, has_delay, is_correctable) in [&correctable[..], &outcomes, &delayed].concat() {
-        for outcomes_only in [false, true] {
+        for keeps_all in [false, true] {
             Sim::run(0, |rt| async move {
-                let layer = if outcomes_only { layer(&rt).outcomes_only() } else { layer(&rt) };
+                let layer = if keeps_all { layer(&rt).keep_if(|_| true) } else { layer(&rt) };
                 let service = echoing(&layer);
                 let first = with(post("a", "book"), "status", status);
                 let first = if has_delay { with(first, "retry-after", "1") } else { first };
@@ -54,30 +54,35 @@ fn outcomes_only_lets_a_client_correct_its_request() {
 
                 let retry = service.oneshot(post("a", "book")).await.unwrap();
                 let expected =
-                    if outcomes_only && is_correctable { ("201", "2") } else { (status, "1") };
+                    if is_correctable && !keeps_all { ("201", "2") } else { (status, "1") };
                 let run = retry.headers()["run"].to_str().unwrap();
-                assert_eq!((retry.status().as_str(), run), expected, "{status}, {outcomes_only}");
+                assert_eq!((retry.status().as_str(), run), expected, "{status}, {keeps_all}");
             });
         }
     }
 }
 
 #[test]
-fn outcomes_only_neither_stores_nor_replays_cookies() {
+fn cookies_are_neither_stored_nor_replayed() {
     Sim::run(0, |rt| async move {
-        let default = layer(&rt);
-        let (default, strict) = (echoing(&default), echoing(&default.clone().outcomes_only()));
-        for (service, key, cookies) in [
-            (&strict, "a", 2),
-            (&strict, "a", 0),
-            (&default, "a", 0),
-            (&default, "b", 2),
-            (&default, "b", 2),
-            (&strict, "b", 0),
-        ] {
-            let response = service.clone().oneshot(post(key, "book")).await.unwrap();
-            assert_eq!(response.headers().get_all("set-cookie").iter().count(), cookies, "{key}");
-        }
+        let node = MemoryNode::new(&rt, 1 << 20).unwrap();
+        let service = echoing(&IdempotencyLayer::new(&rt, node.clone(), user));
+        let cookies = async || {
+            let response = service.clone().oneshot(post("a", "book")).await.unwrap();
+            assert_eq!(response.headers()["run"], "1");
+            response.headers().get_all("set-cookie").iter().count()
+        };
+        assert_eq!([cookies().await, cookies().await], [2, 0]);
+
+        let key = b"idempotency:3:ada:a";
+        let mut record = node.get(key).await.unwrap().unwrap();
+        assert!(!String::from_utf8_lossy(&record).contains("secret"));
+
+        // Earlier releases stored cookies. This is the record's second header field.
+        record[37] += 1;
+        record.extend(b"\0\0\0\x0aset-cookie\0\0\0\x03a=b");
+        node.insert(key, &record, None).await.unwrap();
+        assert_eq!(cookies().await, 0);
     });
 }
 
