@@ -3,6 +3,7 @@
 
 mod handlers;
 mod nodes;
+mod pressure;
 mod records;
 mod replays;
 #[cfg(feature = "tracing")]

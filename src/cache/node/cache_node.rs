@@ -112,6 +112,13 @@ pub trait CacheNode: Send + Sync + 'static {
         ttl: Option<Duration>,
     ) -> NodeFuture<'a, bool>;
 
+    /// Like [`insert_if`](Self::insert_if), for a record whose loss would make work run twice. A
+    /// node that controls its own eviction keeps the record, or fails with [`NodeError::Full`].
+    #[doc(hidden)]
+    fn insert_record<'a>(&'a self, write: RecordWrite<'a>) -> NodeFuture<'a, bool> {
+        self.insert_if(write.key, write.expected, write.value, Some(write.ttl))
+    }
+
     /// Returns whether [`insert_if`](Self::insert_if) is atomic across all clients.
     ///
     /// Only then can a cache extend the life of a tag without the risk of undoing its invalidation.
@@ -191,6 +198,20 @@ impl NodeWrite<'_> {
     }
 }
 
+/// The arguments of [`CacheNode::insert_record`].
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct RecordWrite<'a> {
+    pub key: &'a [u8],
+    /// The length of the key's prefix that names its owner.
+    pub owner_len: usize,
+    pub expected: Option<&'a [u8]>,
+    pub value: &'a [u8],
+    /// A smaller value, which a full node may keep in place of `value`.
+    pub fallback: Option<&'a [u8]>,
+    pub ttl: Duration,
+}
+
 /// Implements the methods of a [`CacheNode`] that delegates to another node. `$pass` receives each call as a closure.
 macro_rules! pass_calls {
     ($pass:path) => {
@@ -219,6 +240,13 @@ macro_rules! pass_calls {
             ttl: Option<Duration>,
         ) -> NodeFuture<'a, bool> {
             $pass(self, move |node| node.insert_if(key, expected, value, ttl))
+        }
+
+        fn insert_record<'a>(
+            &'a self,
+            write: $crate::cache::RecordWrite<'a>,
+        ) -> NodeFuture<'a, bool> {
+            $pass(self, move |node| node.insert_record(write))
         }
 
         fn write_many<'a>(

@@ -5,8 +5,9 @@ mod error;
 mod fault;
 mod invalidation;
 mod memory;
+mod records;
 
-pub use self::cache_node::{CacheNode, NodeFuture, NodeWrite};
+pub use self::cache_node::{CacheNode, NodeFuture, NodeWrite, RecordWrite};
 pub use self::error::NodeError;
 pub use self::fault::{FaultNode, FaultNodeStats, Link, NodeFaults};
 pub use self::invalidation::{Invalidation, Invalidations, Invalidator};

@@ -39,6 +39,22 @@ impl fmt::Display for IdempotencyKey {
     }
 }
 
+/// The key of a record in the node.
+#[derive(Clone)]
+pub(super) struct ScopedKey {
+    pub(super) bytes: Vec<u8>,
+    /// The length of the prefix that all keys of the user share.
+    pub(super) user_len: usize,
+}
+
+impl ScopedKey {
+    pub(super) fn new(user: &str, IdempotencyKey(key): &IdempotencyKey) -> Self {
+        // The length keeps one user from forging another user's key.
+        let prefix = format!("idempotency:{}:{user}:", user.len());
+        Self { user_len: prefix.len(), bytes: (prefix + key).into_bytes() }
+    }
+}
+
 /// The header is present, but has no valid key.
 pub(super) struct Malformed;
 

@@ -51,6 +51,12 @@ pub(super) fn not_stored(fingerprint: &Fingerprint) -> Vec<u8> {
     begin(NOT_STORED, fingerprint)
 }
 
+/// Returns what a full node may keep in place of `record`, if that holds a response.
+pub(super) fn without_response(record: &[u8]) -> Option<Vec<u8>> {
+    let [VERSION, ANSWERED, rest @ ..] = record else { return None };
+    Some(not_stored(rest.first_chunk()?))
+}
+
 pub(super) fn answered(
     fingerprint: &Fingerprint,
     status: StatusCode,
