@@ -46,7 +46,8 @@ const JOBS: Order = &[
 
 const REDIS: Order = &[
     &["log", "protocol", "transport"],
-    &["client", "eviction"],
+    &["eviction"],
+    &["client"],
     &["jobs", "lease", "limit", "stream"],
 ];
 

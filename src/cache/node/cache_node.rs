@@ -119,6 +119,12 @@ pub trait CacheNode: Send + Sync + 'static {
         self.insert_if(write.key, write.expected, write.value, Some(write.ttl))
     }
 
+    /// Asks the server of `key` whether it may evict [records](Self::insert_record).
+    #[doc(hidden)]
+    fn record_risk<'a>(&'a self, _key: &'a [u8]) -> NodeFuture<'a, EvictionRisk> {
+        Box::pin(async { Ok(EvictionRisk::Impossible) })
+    }
+
     /// Returns whether [`insert_if`](Self::insert_if) is atomic across all clients.
     ///
     /// Only then can a cache extend the life of a tag without the risk of undoing its invalidation.
@@ -196,6 +202,18 @@ impl NodeWrite<'_> {
             None => node.insert(key, value, ttl).await.map(|()| true),
         }
     }
+}
+
+/// Whether a server deletes keys early when its memory is full.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EvictionRisk {
+    None,
+    Evicts,
+    /// The server doesn't reveal its policy, usually because the user may not run `INFO`.
+    Unknown,
+    /// The store has no such setting, so one check is enough.
+    Impossible,
 }
 
 /// The arguments of [`CacheNode::insert_record`].
@@ -284,6 +302,10 @@ impl<N: CacheNode + ?Sized> CacheNode for Arc<N> {
 
     fn has_atomic_insert_if(&self) -> bool {
         N::has_atomic_insert_if(self)
+    }
+
+    fn record_risk<'a>(&'a self, key: &'a [u8]) -> NodeFuture<'a, EvictionRisk> {
+        N::record_risk(self, key)
     }
 }
 

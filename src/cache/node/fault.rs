@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mtaio_runtime::{DynRuntime, Runtime, RuntimeExt};
 
-use super::cache_node::{CacheNode, NodeFuture, NodeWrite, pass_calls};
+use super::cache_node::{CacheNode, EvictionRisk, NodeFuture, NodeWrite, pass_calls};
 use super::error::NodeError;
 use crate::config::{ConfigError, MAX_DURATION, check};
 use crate::macros::{clone_fields, debug_shows};
@@ -190,6 +190,10 @@ impl<N: CacheNode, R: Runtime> CacheNode for FaultNode<N, R> {
 
     fn has_atomic_insert_if(&self) -> bool {
         self.0.node.has_atomic_insert_if()
+    }
+
+    fn record_risk<'a>(&'a self, key: &'a [u8]) -> NodeFuture<'a, EvictionRisk> {
+        self.0.node.record_risk(key)
     }
 }
 
