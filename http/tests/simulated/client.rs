@@ -318,6 +318,33 @@ fn a_boxed_failure_keeps_its_retry_after() {
     });
 }
 
+#[test]
+fn a_failure_is_retryable_only_if_the_request_is_safe_to_resend() {
+    Sim::run(0, |rt| async move {
+        for (method, has_key, status, is_retryable) in [
+            (Method::POST, false, 500, false),
+            (Method::PATCH, false, 504, false),
+            (Method::POST, false, 429, true),
+            (Method::POST, true, 500, true),
+            (Method::PUT, false, 500, true),
+        ] {
+            let reply = Status(status, vec![("retry-after", "1".to_owned())]);
+            let client = ClientLayer::new(&rt).unwrap().wrap(Server::new(&rt, &vec![reply; 3]));
+            let mut request = request(method.clone(), "http://a.test/");
+            if has_key {
+                request.headers_mut().insert("idempotency-key", "7".parse().unwrap());
+            }
+
+            let failure = client.failure(&client.send(request).await.unwrap()).unwrap();
+            assert_eq!(failure.is_retryable(), is_retryable, "{method} {status}");
+            assert_eq!(failure.retry_after(), Some(seconds(1)));
+
+            let boxed: Box<dyn Error + Send + Sync> = failure.into();
+            assert_eq!((boxed.is_retryable(), boxed.is_outage()), (is_retryable, status >= 500));
+        }
+    });
+}
+
 /// With a pause of zero, a retry without a limit would flood the server.
 #[test]
 fn a_retry_after_in_the_past_is_ignored() {

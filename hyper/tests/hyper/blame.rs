@@ -31,7 +31,7 @@ fn retries_and_blame_follow_the_table() {
     let page = include_str!("../../../docs/reference/errors.md");
     let lines = page.lines().skip_while(|line| !line.starts_with("| error | retry: "));
     let rows: Vec<&str> = lines.skip(2).take_while(|line| line.starts_with('|')).collect();
-    assert_eq!(rows.len(), 14);
+    assert_eq!(rows.len(), 15);
 
     let wrong = RefCell::new(Vec::new());
     for row in rows {
@@ -59,6 +59,9 @@ async fn observe(net: &Net, row: &str) -> [&'static str; 7] {
         "`Failure::Status` 503" => status(StatusCode::SERVICE_UNAVAILABLE, None),
         "`Failure::Status` 503 that forbids a retry" => {
             status(StatusCode::SERVICE_UNAVAILABLE, Some(Duration::MAX))
+        }
+        "`Failure::Unrepeatable`" => {
+            Arc::new(Failure::Unrepeatable { status: StatusCode::BAD_GATEWAY, retry_after: None })
         }
         "`Failure::Status` 429" => status(StatusCode::TOO_MANY_REQUESTS, None),
         "a `GET` times out" => failed(Method::GET, End::Timeout).await,

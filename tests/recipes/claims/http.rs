@@ -12,7 +12,7 @@ use futures::{AsyncReadExt, AsyncWriteExt};
 use http::{Request, Response};
 use mtaio::policy::{Retry, Verdict};
 use mtaio::time::timeout;
-use mtaio::{CancellationToken, GiveUp, RuntimeExt};
+use mtaio::{CancellationToken, RuntimeExt};
 use mtaio_http::{ClientLayer, ReceiveDeadline};
 use mtaio_hyper::Server;
 use mtaio_sim::Sim;
@@ -40,13 +40,13 @@ fn only_statuses_that_are_5xx_failures_open_the_breaker() {
 }
 
 #[test]
-fn a_retry_around_the_client_resends_a_failed_post_unless_it_gives_up() {
+fn a_retry_around_the_client_resends_a_post_only_if_it_was_throttled() {
     Sim::run(0, async |rt| {
         let retry = Retry::builder().classify(|error: &anyhow::Error| Verdict::of(&**error));
         let retry = retry.build().unwrap();
 
-        let cases = [("POST", 500), ("POST", 504), ("PATCH", 502)];
-        for ((method, status), gives_up) in cases.into_iter().flat_map(|c| [(c, false), (c, true)])
+        for (method, status, expected) in
+            [("POST", 500, 1), ("POST", 504, 1), ("PATCH", 502, 1), ("POST", 429, 3)]
         {
             let received = Arc::new(AtomicU32::new(0));
             let counter = Arc::clone(&received);
@@ -61,13 +61,11 @@ fn a_retry_around_the_client_resends_a_failed_post_unless_it_gives_up() {
                 let request = Request::builder().method(method).uri("http://payments/");
                 let response = client.send(request.body(Bytes::new())?).await?;
                 match client.failure(&response) {
-                    Some(failure) if gives_up => Err(GiveUp::new(failure).into()),
                     Some(failure) => Err(failure.into()),
                     None => anyhow::Ok(()),
                 }
             });
             call.await.unwrap_err();
-            let expected = if gives_up { 1 } else { 3 };
             assert_eq!(received.load(Ordering::Relaxed), expected, "{method} {status}");
         }
     });
