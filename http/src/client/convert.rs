@@ -12,9 +12,6 @@ use crate::ResponseFuture;
 /// `Q` is the client's request type, and `R` is its response body type. Both are inferred, so you only spell them out
 /// in a struct field: `ClientService<Convert<reqwest::Client, reqwest::Request, reqwest::Body>>`.
 ///
-/// reqwest's errors quote the whole URL. If that can hold a secret, wrap the client in tower's
-/// `MapErr::new(client, reqwest::Error::without_url)` first.
-///
 /// # Examples
 ///
 /// ```

@@ -1,21 +1,24 @@
 //! No layer shows the credentials, paths, queries, headers or bodies that pass through it.
 
+use std::error::Error;
+use std::future::ready;
 use std::io;
 use std::panic::catch_unwind;
 
 use http::request::Parts;
 use http::{Method, Request, Response};
-use mtaio::RuntimeExt;
 use mtaio::cache::{FaultNode, Link, MemoryNode, NodeFaults};
+use mtaio::error::find_cause;
 use mtaio::limit::Rate;
 use mtaio::policy::{Endpoints, PolicyError};
+use mtaio::{RuntimeExt, with_causes};
 use mtaio_http::client::BaseUrl;
 use mtaio_http::server::{IdempotencyLayer, LimitLayer, MetricsLayer};
 use mtaio_http::{ClientLayer, ReceiveDeadline};
 use mtaio_sim::Sim;
 use mtaio_test::canary::{CANARY, Search};
 use mtaio_test::log::{Recorder, set_subscriber};
-use tower::{ServiceBuilder, ServiceExt};
+use tower::{ServiceBuilder, ServiceExt, service_fn};
 
 use crate::common::Reply::{Breaks, Hangs};
 use crate::common::{Body, Server, seconds};
@@ -58,6 +61,53 @@ fn a_client_shows_only_the_host_of_a_request() {
             search.finish(&[&label, &field, "will be retried", "connection reset", "timed out"]);
         });
     }
+}
+
+/// Quotes the request's URL, as reqwest's error does.
+#[derive(Debug, thiserror::Error)]
+#[error("error sending request for url ({0})")]
+struct Quoting(String, #[source] io::Error);
+
+#[derive(Debug, thiserror::Error)]
+#[error("a middleware failed")]
+struct Middleware(#[source] Quoting);
+
+#[test]
+fn an_error_of_the_inner_client_is_shown_without_its_url() {
+    fn quoting(request: &Request<Body>) -> Quoting {
+        Quoting(request.uri().to_string(), io::ErrorKind::ConnectionRefused.into())
+    }
+
+    async fn check<E: Error + Send + 'static>(rt: &Sim, fail: fn(&Request<Body>) -> E) -> String {
+        let search = Search::start(rt);
+        let http = service_fn(move |request| ready(Err::<Response<Body>, _>(fail(&request))));
+        let client = ClientLayer::new(rt).unwrap().wrap(http);
+        let url = format!("http://app:{CANARY}@a.test");
+        let error = client.send(request(Method::GET, &url)).await.unwrap_err();
+
+        search.texts().error(&error);
+        search.finish(&["error sending request"]);
+        assert!(find_cause::<io::Error>(&error).is_some(), "the root cause should be kept");
+        assert!(format!("{:?}", error.inner()).contains(CANARY));
+        with_causes(error.source().unwrap())
+    }
+
+    Sim::run(0, async |rt| {
+        let expected = "error sending request for url (http://***@a.test/***): connection refused";
+        assert_eq!(check(&rt, quoting).await, expected);
+
+        let nested = check(&rt, |request| Middleware(quoting(request))).await;
+        assert_eq!(nested, format!("a middleware failed: {expected}"));
+    });
+}
+
+#[test]
+fn an_error_that_quotes_no_url_stays_the_source() {
+    Sim::run(0, async |rt| {
+        let client = ClientLayer::new(&rt).unwrap().wrap(Server::new(&rt, &[Breaks]));
+        let error = client.send(Request::post("/").body(Body::default()).unwrap()).await;
+        assert!(error.unwrap_err().source().unwrap().is::<io::Error>());
+    });
 }
 
 #[test]
@@ -232,7 +282,7 @@ fn a_search_fails_if_it_finds_the_canary_or_misses_a_failure() {
         |search| search.texts().error(&failed()),
         |search| drop(search.registry().watch(CANARY, mtaio::cache::CacheStats::default)),
         |_| tracing::trace!(field = CANARY),
-        |_| tracing::warn!(error = &failed() as &dyn std::error::Error),
+        |_| tracing::warn!(error = &failed() as &dyn Error),
         |_| drop(tracing::trace_span!("span", field = CANARY)),
     ];
     for (index, leak) in leaks.into_iter().enumerate() {
