@@ -64,7 +64,7 @@ fn router_with_layers(rt: &Tokio) -> Outcome<Router> {
         .layer(MetricsLayer::new(rt, &Registry::new(), route)?)
         .layer(RejectionText)
         .layer(LimitLayer::rate(rt, Rate::per_second(10_000_000)?, 1_000_000, client)?)
-        .layer(ReceiveDeadline::new(rt, Duration::from_secs(5))?)
+        .layer(ReceiveDeadline::new(rt, Duration::from_secs(5))?.trust_callers())
         .layer(RejectLayer::new())
         .layer(Policy::builder(rt).concurrency_limit(&permits).build()?.layer());
     Ok(router().layer(layers))

@@ -35,7 +35,7 @@ async fn received(rt: &Sim, header: &str, value: &str) -> Duration {
         let left = Deadline::current().unwrap().remaining(&clock);
         async move { Ok::<_, Infallible>(Response::new(left)) }
     });
-    let layer = ReceiveDeadline::new(rt, seconds(5)).unwrap();
+    let layer = ReceiveDeadline::new(rt, seconds(5)).unwrap().trust_callers();
     let layer = if header == OWN { layer.header(HeaderName::from_static(OWN)) } else { layer };
     layer.layer(handler).oneshot(request(header, value)).await.unwrap().into_body()
 }
@@ -94,6 +94,16 @@ fn ignoring_callers_gives_the_whole_limit_and_removes_every_deadline_header() {
             for (header, value) in [(MILLIS, "1"), (OWN, "1"), (GRPC, "1m")] {
                 request.headers_mut().append(header, value.parse().unwrap());
             }
+            for header in [
+                "connect-timeout-ms",
+                "l5d-ctx-deadline",
+                "l5d-response-timeout",
+                "l5d-retry-timeout",
+                "l5d-timeout",
+                "x-envoy-upstream-stream-duration-ms",
+            ] {
+                request.headers_mut().append(header, "1".parse().unwrap());
+            }
 
             let seen = server.clone().oneshot(request).await.unwrap().into_body();
             assert_eq!(seen, (seconds(5), vec!["content-type".to_owned()]), "{header}: {value}");
@@ -141,7 +151,7 @@ fn envoy_sends_and_receives_zero_for_no_limit() {
         Deadline::after(&rt, seconds(1)).run(&rt, call).await.unwrap().unwrap();
         assert_eq!(server.requests()[0].headers()[sent], "1000");
 
-        let layer = ReceiveDeadline::new(&rt, seconds(5)).unwrap();
+        let layer = ReceiveDeadline::new(&rt, seconds(5)).unwrap().trust_callers();
         let server = layer.header(HeaderName::from_static(received)).layer(server);
         assert_eq!(server.oneshot(request(received, "0")).await.unwrap().status(), 200);
     });
@@ -168,7 +178,7 @@ fn a_handler_that_hides_the_timeout_is_late_all_the_same() {
                 Ok::<_, Infallible>(response.body(Body::default()).unwrap())
             }
         });
-        let server = ReceiveDeadline::new(&rt, ms(100)).unwrap().layer(handler);
+        let server = ReceiveDeadline::new(&rt, ms(100)).unwrap().trust_callers().layer(handler);
         for (path, status, code, expected) in [
             ("/late", "500", None, "504"),
             ("/late", "503", None, "504"),
@@ -207,7 +217,7 @@ fn the_clocks_of_two_hosts_may_differ() {
 #[test]
 fn a_handler_is_ended_in_time() {
     Sim::run(0, |rt| async move {
-        let server = ReceiveDeadline::new(&rt, ms(100)).unwrap();
+        let server = ReceiveDeadline::new(&rt, ms(100)).unwrap().trust_callers();
         let server = server.layer(Server::new(&rt, &[const { Reply::Hangs }; 9]));
         for (header, value, status, took) in [
             (MILLIS, "30", (504, None), ms(30)),
@@ -240,7 +250,8 @@ fn a_deadline_travels_over_two_hops() {
                     client.send(request).await
                 }
             });
-            let server = ReceiveDeadline::new(&rt, seconds(5)).unwrap().layer(handler);
+            let server =
+                ReceiveDeadline::new(&rt, seconds(5)).unwrap().trust_callers().layer(handler);
             let worker = rt.spawn_named("worker", server.oneshot(request(header, value)));
             if worker.await.is_err() {
                 continue;

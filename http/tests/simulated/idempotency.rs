@@ -434,7 +434,7 @@ fn a_handler_runs_on_without_its_client() {
 fn a_deadline_around_it_ends_the_wait_and_not_the_handler() {
     Sim::run(0, |rt| async move {
         let orders = Orders::new(&rt);
-        let deadline = ReceiveDeadline::new(&rt, ms(30)).unwrap();
+        let deadline = ReceiveDeadline::new(&rt, ms(30)).unwrap().trust_callers();
         let service = ServiceBuilder::new().layer(deadline).service(orders.under(&layer(&rt)));
         let status =
             async || service.clone().oneshot(post("a", "book")).await.unwrap().status().as_u16();

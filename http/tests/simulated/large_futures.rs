@@ -58,7 +58,7 @@ async fn client_that_sends_its_deadline(rt: Tokio) {
 }
 
 async fn receive_deadline(rt: Tokio) {
-    let layer = ReceiveDeadline::new(&rt, LONG).unwrap();
+    let layer = ReceiveDeadline::new(&rt, LONG).unwrap().trust_callers();
     layer.layer(service_fn(handle)).oneshot(request("/")).await.unwrap();
 }
 
@@ -91,7 +91,7 @@ async fn server_of_the_guide(rt: Tokio) {
         .layer(MetricsLayer::new(&rt, &Registry::new(), route).unwrap())
         .layer(RejectionText)
         .layer(LimitLayer::rate(&rt, Rate::per_second(1).unwrap(), 1, |_| ()).unwrap())
-        .layer(ReceiveDeadline::new(&rt, LONG).unwrap())
+        .layer(ReceiveDeadline::new(&rt, LONG).unwrap().trust_callers())
         .layer(RejectLayer::new())
         .layer(Policy::builder(&rt).concurrency_limit(&concurrency).build().unwrap().layer())
         .service(service_fn(handle));

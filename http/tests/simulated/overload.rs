@@ -88,7 +88,7 @@ impl Case {
         let client = client.unwrap();
         let layers = ServiceBuilder::new()
             .layer(SendDeadline::new(rt))
-            .layer(ReceiveDeadline::new(rt, self.traffic.service.mean * 8).unwrap())
+            .layer(ReceiveDeadline::new(rt, self.traffic.service.mean * 8).unwrap().trust_callers())
             .layer(RejectLayer::new())
             .layer(Policy::builder(rt).concurrency_limit(&server).build().unwrap().layer());
 

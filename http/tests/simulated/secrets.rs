@@ -218,7 +218,7 @@ fn the_layers_of_a_server_show_nothing_of_a_request() {
         let layers = ServiceBuilder::new()
             .layer(MetricsLayer::new(&rt, search.registry(), |_| "/orders").unwrap())
             .layer(LimitLayer::rate(&rt, Rate::per_minute(1).unwrap(), 4, user).unwrap())
-            .layer(ReceiveDeadline::new(&rt, seconds(1)).unwrap())
+            .layer(ReceiveDeadline::new(&rt, seconds(1)).unwrap().trust_callers())
             .layer(IdempotencyLayer::new(&rt, node.clone(), user));
         let clock = rt.clone();
         let hang = move |_: Request<Body>| {

@@ -225,7 +225,7 @@ fn rejected_grpc_calls_are_counted_by_the_reason() {
         let registry = Registry::new();
         let metrics = MetricsLayer::new(&rt, &registry, |_| "/users").unwrap();
         let limit = LimitLayer::concurrency(&rt, 1, |_: &Parts| Some(())).unwrap();
-        let deadline = ReceiveDeadline::new(&rt, ms(500)).unwrap();
+        let deadline = ReceiveDeadline::new(&rt, ms(500)).unwrap().trust_callers();
         let service = ServiceBuilder::new().layer(metrics).layer(limit).layer(deadline);
         let service = service.service_fn(async |_: Request<()>| {
             pending::<Result<Response<String>, Infallible>>().await
@@ -251,7 +251,7 @@ fn each_request_is_counted_once_and_gives_its_permits_back() {
             .layer(RejectionText)
             .layer(LimitLayer::rate(&rt, Rate::per_minute(60).unwrap(), 9, client).unwrap())
             .layer(LimitLayer::concurrency(&rt, 1, client).unwrap())
-            .layer(ReceiveDeadline::new(&rt, ms(500)).unwrap())
+            .layer(ReceiveDeadline::new(&rt, ms(500)).unwrap().trust_callers())
             .layer(RejectLayer::new())
             .layer(Policy::builder(&rt).concurrency_limit(&at_once).build().unwrap().layer());
         let clock = rt.clone();

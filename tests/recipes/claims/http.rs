@@ -79,7 +79,8 @@ fn only_a_deadline_disconnects_a_client_that_stalls_its_request_body() {
             let host = net.host("shop");
             let mut router = Router::new().route("/", post(async |body: String| body));
             if has_deadline {
-                router = router.layer(ReceiveDeadline::new(&host, 5 * SECOND).unwrap());
+                router =
+                    router.layer(ReceiveDeadline::new(&host, 5 * SECOND).unwrap().trust_callers());
             }
             let server = Server::bounded_builder().bind(&host, "0.0.0.0:80").unwrap();
             let _server = host.spawn(server.serve(router, &CancellationToken::new()));

@@ -53,8 +53,8 @@ fn short_deadlines_lock_out_other_clients_unless_the_gateway_ignores_them() {
     let graph = chain(&[1, 1], Fault::Impatient { disconnects: false });
     let graph = Graph { per_second: 10, load: 0.1, limits_tenants: false, ..graph };
 
-    assert_below(unrelated(&graph, Config::Defaults), 50.0);
-    assert_all_succeed(unrelated(&graph, Config::DefaultsIgnoringCallers));
+    assert_below(unrelated(&graph, Config::DefaultsTrustingCallers), 50.0);
+    assert_all_succeed(unrelated(&graph, Config::Defaults));
     assert_all_succeed(unrelated(&graph, Config::Page));
 }
 

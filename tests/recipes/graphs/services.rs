@@ -84,10 +84,11 @@ pub(super) enum Config {
     /// The page, but with 100 permits in each instance, whatever its traffic.
     PageWithoutSizing,
     /// A default `ClientLayer` for each service, `Policy::standard` for each database, and the same
-    /// time limit at every hop. The servers keep the page's concurrency and rate limits.
+    /// time limit at every hop. The servers keep the page's concurrency and rate limits, and the
+    /// gateway ignores its callers' deadlines.
     Defaults,
-    /// The defaults, with `ignore_callers` at the gateway.
-    DefaultsIgnoringCallers,
+    /// The defaults, with `trust_callers` even at the gateway.
+    DefaultsTrustingCallers,
     /// The defaults, with `upstreams` and the same timeout per attempt at every hop.
     Upstreams { timeout: Duration },
 }
@@ -232,7 +233,7 @@ impl World {
         let rate = Rate::hertz(per_second / instances)?;
         let burst = ((2.0 * per_second).max(20.0) / instances).ceil() as u32;
 
-        if self.follows_page() || self.config == Config::DefaultsIgnoringCallers {
+        if self.config != Config::DefaultsTrustingCallers {
             return Ok(gateway::wrap(host, router, self.time_limit(0), rate, burst)?);
         }
         let tenant = |request: &Parts| request.headers.get("x-tenant").cloned();

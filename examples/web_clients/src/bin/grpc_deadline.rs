@@ -38,7 +38,7 @@ async fn serve(rt: &Tokio, service: Checked) -> Result<SocketAddr, Box<dyn Error
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?;
     let server = Server::builder()
-        .layer(ReceiveDeadline::new(rt, Duration::from_secs(5))?)
+        .layer(ReceiveDeadline::new(rt, Duration::from_secs(5))?.trust_callers())
         .add_service(HealthServer::new(service));
     rt.spawn(server.serve_with_incoming(TcpListenerStream::new(listener))).detach();
     Ok(address)

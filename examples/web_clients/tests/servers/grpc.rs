@@ -110,7 +110,7 @@ fn tonic_server() {
         let breaker = CircuitBreaker::builder(&rt).build().unwrap();
         let layers = ServiceBuilder::new()
             .layer(LimitLayer::rate(&rt, Rate::per_minute(1).unwrap(), 3, |_| ()).unwrap())
-            .layer(ReceiveDeadline::new(&rt, Duration::from_secs(3)).unwrap())
+            .layer(ReceiveDeadline::new(&rt, Duration::from_secs(3)).unwrap().trust_callers())
             .layer(RejectLayer::new())
             .layer(Policy::builder(&rt).breaker(&breaker).build().unwrap().layer());
         let server = Flaky::default();

@@ -244,7 +244,7 @@ fn a_deadline_travels_in_a_header_of_http() {
             let left = Deadline::current().map(|deadline| deadline.remaining(&clock));
             left.unwrap_or_default().as_millis().to_string()
         };
-        let layer = ReceiveDeadline::new(&rt, Duration::from_secs(5)).unwrap();
+        let layer = ReceiveDeadline::new(&rt, Duration::from_secs(5)).unwrap().trust_callers();
         let router = Router::new().route("/", get(left)).layer(layer);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/", listener.local_addr().unwrap());

@@ -28,7 +28,7 @@ const HOUR: Duration = Duration::from_secs(3_600);
 
 fn layer(rt: &Tokio, ignores_callers: bool) -> ReceiveDeadline {
     let layer = ReceiveDeadline::new(rt, HOUR).unwrap();
-    if ignores_callers { layer.ignore_callers() } else { layer }
+    if ignores_callers { layer.ignore_callers() } else { layer.trust_callers() }
 }
 
 fn has_the_whole_limit(rt: &Tokio) -> bool {

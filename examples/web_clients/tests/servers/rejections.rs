@@ -36,7 +36,7 @@ where
     let service = ServiceBuilder::new()
         .layer(RejectionText)
         .layer(LimitLayer::rate(rt, Rate::per_minute(1).unwrap(), 1, path).unwrap())
-        .layer(ReceiveDeadline::new(rt, Duration::from_millis(20)).unwrap())
+        .layer(ReceiveDeadline::new(rt, Duration::from_millis(20)).unwrap().trust_callers())
         .layer(RejectLayer::new())
         .layer(Policy::builder(rt).breaker(breaker).build().unwrap().layer())
         .service_fn(async |request: Request<Q>| match request.uri().path() {
