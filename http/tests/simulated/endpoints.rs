@@ -182,7 +182,7 @@ fn a_permanent_error_moves_on_only_if_nothing_was_sent() {
 }
 
 #[test]
-fn a_404_stays_and_a_429_pauses_its_endpoint() {
+fn a_404_stays_and_a_429_makes_its_endpoint_the_last_choice() {
     Sim::run(0, |rt| async move {
         let busy = Reply::Status(429, vec![("retry-after", "20".to_owned())]);
         let server = Server::new(&rt, &[404.into(), busy]);

@@ -23,4 +23,5 @@ mod proxies;
 mod secrets;
 mod server;
 mod silence;
+mod throttling;
 mod unpolled;

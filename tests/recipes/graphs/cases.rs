@@ -67,10 +67,11 @@ fn a_dead_database_takes_down_the_healthy_route_only_with_the_defaults() {
 }
 
 #[test]
-fn one_tenants_quota_pauses_all_tenants_only_with_the_defaults() {
+fn one_tenants_quota_pauses_no_other_tenant() {
     let graph = chain(&[1, 2], Fault::ExceededQuota);
 
-    assert_below(unrelated(&graph, Config::Upstreams { timeout: 10 * SECOND }), 20.0);
+    assert_all_succeed(unrelated(&graph, Config::Upstreams { timeout: 10 * SECOND }));
+    assert_all_succeed(unrelated(&graph, Config::Defaults));
     assert_all_succeed(unrelated(&graph, Config::Page));
 }
 
