@@ -10,6 +10,7 @@ mod common;
 mod connections;
 mod deadline;
 mod endpoints;
+mod failing_routes;
 mod hosts;
 mod idempotency;
 mod large_futures;

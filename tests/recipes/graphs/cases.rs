@@ -1,4 +1,4 @@
-//! Graphs in which a fault spreads with the defaults, and graphs that the page must not hurt.
+//! Graphs with one fault each: what the defaults contain, what needs the page, and what it must not hurt.
 
 use std::time::Duration;
 
@@ -59,10 +59,10 @@ fn short_deadlines_lock_out_other_clients_unless_the_gateway_ignores_them() {
 }
 
 #[test]
-fn a_dead_database_takes_down_the_healthy_route_only_with_the_defaults() {
+fn a_dead_database_does_not_take_down_the_healthy_route() {
     let graph = chain(&[1, 1, 1], Fault::DeadDatabase);
 
-    assert_below(unrelated(&graph, Config::Defaults), 50.0);
+    assert_all_succeed(unrelated(&graph, Config::Defaults));
     assert_all_succeed(unrelated(&graph, Config::Page));
 }
 
