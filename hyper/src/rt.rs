@@ -52,7 +52,7 @@ const READ_BUFFER_SIZE: usize = 16 * 1024;
 /// # let rt = mtaio_sim::net::Net::new(&rt).host("stock");
 /// # let app = axum::Router::new().route("/health", axum::routing::get(async || "ok"));
 /// # let stop = mtaio::CancellationToken::new();
-/// # let server = mtaio_hyper::Server::bounded_builder().bind(&rt, "0.0.0.0:80")?;
+/// # let server = mtaio_hyper::Server::bind(&rt, "0.0.0.0:80")?;
 /// # let _serving = mtaio::RuntimeExt::spawn(&rt, server.serve(app, &stop));
 /// // HTTP/2 needs background tasks, which run on `rt`.
 /// let stream = Io::new(rt.dial("stock", 80).await?);
@@ -162,7 +162,7 @@ impl Future for Sleep {
 /// # let rt = mtaio_sim::net::Net::new(&rt).host("stock");
 /// # let app = axum::Router::new().route("/health", axum::routing::get(async || "ok"));
 /// # let stop = mtaio::CancellationToken::new();
-/// # let server = mtaio_hyper::Server::bounded_builder().bind(&rt, "0.0.0.0:80")?;
+/// # let server = mtaio_hyper::Server::bind(&rt, "0.0.0.0:80")?;
 /// # let _serving = mtaio::RuntimeExt::spawn(&rt, server.serve(app, &stop));
 /// let stream = Io::new(rt.dial("stock", 80).await?);
 /// let (mut sender, connection) = handshake(stream).await?;

@@ -32,7 +32,7 @@ pub async fn run(rt: &impl Network, signal: impl Future) -> Result<(), Box<dyn E
     let scope = ResourceScope::new(rt).close_within(CLOSE)?;
     let outcome = scope.run(async |scope| {
         let service = Service::open(rt, scope)?;
-        let server = Server::bounded_builder().bind(rt, args.address())?;
+        let server = Server::bind(rt, args.address())?;
         let address = server.local_addr();
         println!("serving on {address}");
         let (tasks, closing) = (Supervisor::new(rt, &stop), CancellationToken::new());

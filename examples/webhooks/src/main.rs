@@ -58,9 +58,8 @@ async fn run(
 
     let stop = CancellationToken::new();
     let tasks = Supervisor::new(rt, &stop);
-    let server = Server::bounded_builder()
-        .drain_within(Duration::from_secs(10))
-        .bind(rt, &service.listen)?;
+    let server =
+        Server::builder().drain_within(Duration::from_secs(10)).bind(rt, &service.listen)?;
     println!("listening on {}", server.local_addr());
 
     // Accepted events are in the store, so the workers don't have to outlast the server.

@@ -80,8 +80,6 @@ struct State {
     /// The requests whose response body is waiting for hyper to take the next chunk.
     backpressured: usize,
     unsent_chunks: usize,
-    /// The full size of those chunks: one that is partly sent still holds all of its memory.
-    unsent_bytes: u64,
     is_write_blocked: bool,
     is_reading_headers: bool,
     /// Restarts the phase's timeout. Header bytes don't set it, or a slow client could stay forever.
@@ -117,7 +115,6 @@ impl Activity {
             requests: 0,
             backpressured: 0,
             unsent_chunks: 0,
-            unsent_bytes: 0,
             is_write_blocked: false,
             is_reading_headers: true,
             has_advanced: false,
@@ -173,12 +170,6 @@ impl Activity {
         (is_current && !state.is_busy() && !is_leaving).then_some(since)
     }
 
-    /// Returns the number of unsent response chunks, and their size in bytes.
-    pub(super) fn unsent(&self) -> (usize, u64) {
-        let state = self.state.lock();
-        (state.unsent_chunks, state.unsent_bytes)
-    }
-
     pub(super) fn set_delivered_by(&self, time: Instant) {
         self.state.lock().status.delivered_by = time;
     }
@@ -231,13 +222,11 @@ impl InFlight {
     }
 
     /// The response body has produced a chunk. hyper asks for the next one when the client has made room.
-    pub(super) fn on_chunk(&mut self, len: usize) -> Unsent {
-        let bytes = u32::try_from(len).unwrap_or(u32::MAX);
+    pub(super) fn on_chunk(&mut self) -> Unsent {
         let mut state = self.activity.state.lock();
         state.unsent_chunks += 1;
-        state.unsent_bytes += u64::from(bytes);
         state.backpressured += usize::from(!std::mem::replace(&mut self.is_backpressured, true));
-        Unsent { activity: Arc::clone(&self.activity), bytes }
+        Unsent { activity: Arc::clone(&self.activity) }
     }
 
     /// hyper has room for a chunk, and is waiting for the response body.
@@ -259,7 +248,6 @@ impl Drop for InFlight {
 /// Counts a chunk of a response body as unsent. hyper drops a body as soon as it has queued the last chunk.
 pub(super) struct Unsent {
     activity: Arc<Activity>,
-    bytes: u32,
 }
 
 impl Unsent {
@@ -272,7 +260,6 @@ impl Drop for Unsent {
     fn drop(&mut self) {
         let mut state = self.activity.state.lock();
         state.unsent_chunks -= 1;
-        state.unsent_bytes -= u64::from(self.bytes);
         state.has_advanced = true;
     }
 }

@@ -168,8 +168,7 @@ impl<B: Body> Body for TrackedBody<B> {
         if poll.is_pending() {
             this.request.on_body_pending();
         }
-        let track =
-            |data: B::Data| TrackedChunk { unsent: this.request.on_chunk(data.remaining()), data };
+        let track = |data: B::Data| TrackedChunk { unsent: this.request.on_chunk(), data };
         poll.map_ok(|frame| frame.map_data(track))
     }
 

@@ -4,12 +4,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use axum::Router;
-use axum::body::Body;
 use axum::routing::get;
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use futures_util::future::try_join_all;
-use futures_util::stream::{self, FuturesUnordered};
+use futures_util::stream::FuturesUnordered;
 use http::Version;
 use mtaio::monitor::Registry;
 use mtaio::time::timeout;
@@ -102,16 +101,12 @@ async fn unread_responses(rt: &impl mtaio::Network, count: usize) -> anyhow::Res
 }
 
 #[test]
-fn max_streams_bounds_unsent_responses_and_its_default_warns_once() {
+fn max_streams_bounds_unsent_responses() {
     static BODY: [u8; 100_000] = [0; 100_000];
-    for (builder, expected, warns) in [
-        (Server::builder(), 10_000, true),
-        (Server::builder().max_streams(1_000), 1_000, false),
-        (Server::bounded_builder(), 200, false),
-    ] {
+    for (builder, expected) in
+        [(Server::builder(), 200), (Server::builder().max_streams(1_000), 1_000)]
+    {
         simulate(1, async |net| {
-            let warnings = Recorder::warnings();
-            let _subscriber = set_subscriber(warnings.clone());
             let handled = Arc::new(AtomicUsize::new(0));
             let counter = Arc::clone(&handled);
             let handler = async move || {
@@ -123,31 +118,6 @@ fn max_streams_bounds_unsent_responses_and_its_default_warns_once() {
 
             assert_eq!(unread_responses(&net.host("client"), 10_000).await?, expected);
             assert_eq!(handled.load(Ordering::Relaxed), expected);
-            let fields = warnings.fields();
-            let count = fields.iter().filter(|field| field.ends_with("set `max_streams`")).count();
-            assert_eq!(count, usize::from(warns), "{fields:?}");
-            assert_eq!(
-                fields.iter().any(|field| field == "address=10.0.0.1:80"),
-                warns,
-                "{fields:?}"
-            );
-            Ok(())
-        });
-    }
-}
-
-#[test]
-fn quiet_streams_and_a_few_huge_responses_cause_no_warning() {
-    let quiet = get(async || Body::from_stream(stream::pending::<std::io::Result<Bytes>>()));
-    let body = Bytes::from(vec![0; 10_000_000]);
-    for (route, count) in [(quiet, 10_000), (get(async move || body), 10)] {
-        simulate(1, async |net| {
-            let warnings = Recorder::warnings();
-            let _subscriber = set_subscriber(warnings.clone());
-            let router = Router::new().route("/", route.clone());
-            let _api = Running::simulated(&net, "api", Server::builder(), router);
-            assert_eq!(unread_responses(&net.host("client"), count).await?, count);
-            assert_eq!(warnings.fields(), [""; 0]);
             Ok(())
         });
     }

@@ -29,7 +29,7 @@ where
         let net = Net::new(&rt);
         let host = net.host("api");
         let stop = CancellationToken::new();
-        let server = Server::bounded_builder().bind(&host, "0.0.0.0:80").unwrap();
+        let server = Server::bind(&host, "0.0.0.0:80").unwrap();
         let server = host.spawn(server.serve(service_fn(handler), &stop));
 
         for version in [Version::HTTP_11, Version::HTTP_2] {

@@ -82,7 +82,7 @@ fn only_a_deadline_disconnects_a_client_that_stalls_its_request_body() {
                 router =
                     router.layer(ReceiveDeadline::new(&host, 5 * SECOND).unwrap().trust_callers());
             }
-            let server = Server::bounded_builder().bind(&host, "0.0.0.0:80").unwrap();
+            let server = Server::bind(&host, "0.0.0.0:80").unwrap();
             let _server = host.spawn(server.serve(router, &CancellationToken::new()));
 
             let mut client = net.host("laptop").connect("shop:80").await.unwrap();

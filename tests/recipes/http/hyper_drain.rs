@@ -24,7 +24,7 @@ enum Program {
 
 fn start(name: &str, program: Program, stop: &CancellationToken) -> Task<anyhow::Result<()>> {
     let host = net().host(name);
-    let server = Server::bounded_builder().bind(&host, "0.0.0.0:80").unwrap();
+    let server = Server::bind(&host, "0.0.0.0:80").unwrap();
     let upgrade = async || (StatusCode::SWITCHING_PROTOCOLS, [("connection", "upgrade")]);
     let router = Router::new()
         .route("/orders", post(async || call(DATABASE, 0).await.unwrap()))

@@ -97,7 +97,7 @@ fn a_stall_of_700_ms_starts_no_outage_of_busy_limiters() {
 }
 
 async fn serve(rt: Tokio, address: String) -> anyhow::Result<()> {
-    let builder = mtaio_hyper::Server::bounded_builder().idle_timeout(Duration::from_secs(3));
+    let builder = mtaio_hyper::Server::builder().idle_timeout(Duration::from_secs(3));
     let server = builder.bind(&rt, &address)?;
     println!("report: {}", server.local_addr());
     server.serve(Router::new(), &CancellationToken::new()).await?;
