@@ -12,7 +12,7 @@ use http_body::{Body, Frame};
 use http_body_util::{BodyExt, StreamBody};
 use mtaio::{CancellationToken, Network, RuntimeExt};
 use mtaio_http::ClientLayer;
-use mtaio_hyper::{Client, Incoming, Server};
+use mtaio_hyper::{Client, RequestBody, Server};
 use mtaio_sim::Sim;
 use mtaio_sim::net::Net;
 use mtaio_test::LONG;
@@ -20,7 +20,7 @@ use mtaio_test::stack::{assert_fits, large, runs};
 use tower::service_fn;
 
 /// Serves `handler` at `http://api` while `client` runs for each version of HTTP.
-fn with_server<F, B>(handler: fn(Request<Incoming>) -> F, client: impl AsyncFn(&Net, Version))
+fn with_server<F, B>(handler: fn(Request<RequestBody>) -> F, client: impl AsyncFn(&Net, Version))
 where
     F: Future<Output = Result<Response<B>, Infallible>> + Send + 'static,
     B: Body<Data = Bytes, Error = Infallible> + Send + 'static,
@@ -50,7 +50,7 @@ fn large_body() -> impl Body<Data = Bytes, Error = Infallible> {
     StreamBody::new(stream::once(large(Ok(Frame::data("hello".into())))))
 }
 
-async fn echo(request: Request<Incoming>) -> Result<Response<String>, Infallible> {
+async fn echo(request: Request<RequestBody>) -> Result<Response<String>, Infallible> {
     let body = request.collect().await.unwrap().to_bytes();
     Ok(Response::new(String::from_utf8(body.into()).unwrap()))
 }

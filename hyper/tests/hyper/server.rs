@@ -11,7 +11,7 @@ use futures_util::{AsyncReadExt, AsyncWriteExt};
 use http::{Request, Response, Uri, Version};
 use http_body_util::BodyExt;
 use mtaio::{CancellationToken, Runtime, RuntimeExt, with_causes};
-use mtaio_hyper::{BindError, Client, Incoming, Server};
+use mtaio_hyper::{BindError, Client, RequestBody, Server};
 use mtaio_runtime::Network;
 use mtaio_sim::Sim;
 use mtaio_sim::net::Net;
@@ -117,7 +117,7 @@ fn an_upgraded_connection_outlives_the_timeouts() {
     simulate(1, async |net| {
         let (api, host) = (net.host("api"), net.host("client"));
         let rt = api.clone();
-        let upgrade = service_fn(move |request: Request<Incoming>| {
+        let upgrade = service_fn(move |request: Request<RequestBody>| {
             let clock = rt.clone();
             let greet = async move {
                 let mut stream = hyper::upgrade::on(request).await.unwrap();

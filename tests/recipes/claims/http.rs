@@ -12,7 +12,7 @@ use futures::{AsyncReadExt, AsyncWriteExt};
 use http::{Request, Response};
 use mtaio::policy::{Retry, Verdict};
 use mtaio::time::timeout;
-use mtaio::{CancellationToken, RuntimeExt};
+use mtaio::{CancellationToken, Runtime, RuntimeExt};
 use mtaio_http::{ClientLayer, ReceiveDeadline};
 use mtaio_hyper::Server;
 use mtaio_sim::Sim;
@@ -72,8 +72,8 @@ fn a_retry_around_the_client_resends_a_post_only_if_it_was_throttled() {
 }
 
 #[test]
-fn only_a_deadline_disconnects_a_client_that_stalls_its_request_body() {
-    for has_deadline in [true, false] {
+fn a_stalled_request_body_ends_at_the_deadline_or_the_idle_timeout() {
+    for (has_deadline, seconds) in [(true, 5), (false, 75)] {
         Sim::run(0, async |rt| {
             let net = Net::new(&rt);
             let host = net.host("shop");
@@ -90,8 +90,9 @@ fn only_a_deadline_disconnects_a_client_that_stalls_its_request_body() {
             client.write_all(request).await.unwrap();
 
             let mut response = Vec::new();
-            let closed = timeout(&rt, 60 * MINUTE, client.read_to_end(&mut response)).await;
-            assert_eq!(closed.is_ok(), has_deadline);
+            let start = rt.now();
+            timeout(&rt, 60 * MINUTE, client.read_to_end(&mut response)).await.unwrap().unwrap();
+            assert_eq!((rt.now() - start).as_secs(), seconds);
         });
     }
 }
