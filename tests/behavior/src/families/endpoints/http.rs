@@ -12,7 +12,7 @@ use mtaio::policy::PolicySettings;
 use mtaio::{CancellationToken, RuntimeExt};
 use mtaio_http::client::BaseUrl;
 use mtaio_http::{ClientLayer, ClientService};
-use mtaio_hyper::{Client, Incoming, Server};
+use mtaio_hyper::{Client, Server};
 use mtaio_sim::net::{Host, Link, Net};
 use tower_service::Service;
 
@@ -115,7 +115,8 @@ async fn outage(w: &World, net: &Net, stop: &CancellationToken) -> Result<(), Er
 /// Starts a server, and returns the token that stops it.
 fn serve(w: &World, host: &Host) -> Result<CancellationToken, Error> {
     let stop = CancellationToken::new();
-    let server = Server::bounded_builder().drain_within(ms(2_000)).bind(host, "0.0.0.0:80")?;
+    let server =
+        Server::builder().max_streams(200).drain_within(ms(2_000)).bind(host, "0.0.0.0:80")?;
     let serving = server.serve(Handler { w: w.clone(), host: host.name().to_owned() }, &stop);
 
     let w = w.clone();
@@ -130,7 +131,7 @@ struct Handler {
 }
 
 impl Handler {
-    async fn respond(self, request: Request<Incoming>) -> Result<Response<String>, Error> {
+    async fn respond(self, request: Request<()>) -> Result<Response<String>, Error> {
         let id = request.uri().path().trim_start_matches('/').parse()?;
         let response = Response::builder();
         let response = match self.w.call(&self.host, id).await {
@@ -145,7 +146,7 @@ impl Handler {
     }
 }
 
-impl Service<Request<Incoming>> for Handler {
+impl<B> Service<Request<B>> for Handler {
     type Response = Response<String>;
     type Error = Error;
     type Future = BoxFuture<'static, Result<Response<String>, Error>>;
@@ -154,9 +155,9 @@ impl Service<Request<Incoming>> for Handler {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, request: Request<Incoming>) -> Self::Future {
+    fn call(&mut self, request: Request<B>) -> Self::Future {
         // A panic in a handler would end the simulation.
-        let response = AssertUnwindSafe(self.clone().respond(request)).catch_unwind();
+        let response = AssertUnwindSafe(self.clone().respond(request.map(drop))).catch_unwind();
         response.map(|caught| caught.map_err(|_| "panicked")?).boxed()
     }
 }
