@@ -3,6 +3,7 @@
 
 mod handlers;
 mod nodes;
+mod pressure;
 mod records;
 mod replays;
 #[cfg(feature = "tracing")]
@@ -150,19 +151,19 @@ fn a_duplicate_gets_the_first_response() {
                 }),
                 "201 /4 order 4",
             ),
+            (change(|request| drop(request.headers_mut().remove("user"))), "401"),
             // These are not protected.
-            (change(|request| drop(request.headers_mut().remove("user"))), "201 /5 order 5"),
             (
                 change(|request| drop(request.headers_mut().remove("idempotency-key"))),
-                "201 /6 order 6",
+                "201 /5 order 5",
             ),
-            (change(|request| *request.method_mut() = Method::GET), "201 /7 order 7"),
+            (change(|request| *request.method_mut() = Method::GET), "201 /6 order 6"),
             (post("\"a\"", "book"), first),
         ] {
             assert_eq!(ask(&service, request).await, expected);
         }
         rt.sleep(seconds(24 * 60 * 60)).await;
-        assert_eq!(ask(&service, post("\"a\"", "book")).await, "201 /8 order 8");
+        assert_eq!(ask(&service, post("\"a\"", "book")).await, "201 /7 order 7");
     });
 }
 
@@ -433,7 +434,7 @@ fn a_handler_runs_on_without_its_client() {
 fn a_deadline_around_it_ends_the_wait_and_not_the_handler() {
     Sim::run(0, |rt| async move {
         let orders = Orders::new(&rt);
-        let deadline = ReceiveDeadline::new(&rt, ms(30)).unwrap();
+        let deadline = ReceiveDeadline::new(&rt, ms(30)).unwrap().trust_callers();
         let service = ServiceBuilder::new().layer(deadline).service(orders.under(&layer(&rt)));
         let status =
             async || service.clone().oneshot(post("a", "book")).await.unwrap().status().as_u16();

@@ -112,6 +112,19 @@ pub trait CacheNode: Send + Sync + 'static {
         ttl: Option<Duration>,
     ) -> NodeFuture<'a, bool>;
 
+    /// Like [`insert_if`](Self::insert_if), for a record whose loss would make work run twice. A
+    /// node that controls its own eviction keeps the record, or fails with [`NodeError::Full`].
+    #[doc(hidden)]
+    fn insert_record<'a>(&'a self, write: RecordWrite<'a>) -> NodeFuture<'a, bool> {
+        self.insert_if(write.key, write.expected, write.value, Some(write.ttl))
+    }
+
+    /// Asks the server of `key` whether it may evict [records](Self::insert_record).
+    #[doc(hidden)]
+    fn record_risk<'a>(&'a self, _key: &'a [u8]) -> NodeFuture<'a, EvictionRisk> {
+        Box::pin(async { Ok(EvictionRisk::Impossible) })
+    }
+
     /// Returns whether [`insert_if`](Self::insert_if) is atomic across all clients.
     ///
     /// Only then can a cache extend the life of a tag without the risk of undoing its invalidation.
@@ -191,6 +204,32 @@ impl NodeWrite<'_> {
     }
 }
 
+/// Whether a server deletes keys early when its memory is full.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EvictionRisk {
+    None,
+    Evicts,
+    /// The server doesn't reveal its policy, usually because the user may not run `INFO`.
+    Unknown,
+    /// The store has no such setting, so one check is enough.
+    Impossible,
+}
+
+/// The arguments of [`CacheNode::insert_record`].
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct RecordWrite<'a> {
+    pub key: &'a [u8],
+    /// The length of the key's prefix that names its owner.
+    pub owner_len: usize,
+    pub expected: Option<&'a [u8]>,
+    pub value: &'a [u8],
+    /// A smaller value, which a full node may keep in place of `value`.
+    pub fallback: Option<&'a [u8]>,
+    pub ttl: Duration,
+}
+
 /// Implements the methods of a [`CacheNode`] that delegates to another node. `$pass` receives each call as a closure.
 macro_rules! pass_calls {
     ($pass:path) => {
@@ -219,6 +258,13 @@ macro_rules! pass_calls {
             ttl: Option<Duration>,
         ) -> NodeFuture<'a, bool> {
             $pass(self, move |node| node.insert_if(key, expected, value, ttl))
+        }
+
+        fn insert_record<'a>(
+            &'a self,
+            write: $crate::cache::RecordWrite<'a>,
+        ) -> NodeFuture<'a, bool> {
+            $pass(self, move |node| node.insert_record(write))
         }
 
         fn write_many<'a>(
@@ -256,6 +302,10 @@ impl<N: CacheNode + ?Sized> CacheNode for Arc<N> {
 
     fn has_atomic_insert_if(&self) -> bool {
         N::has_atomic_insert_if(self)
+    }
+
+    fn record_risk<'a>(&'a self, key: &'a [u8]) -> NodeFuture<'a, EvictionRisk> {
+        N::record_risk(self, key)
     }
 }
 

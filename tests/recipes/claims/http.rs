@@ -12,7 +12,7 @@ use futures::{AsyncReadExt, AsyncWriteExt};
 use http::{Request, Response};
 use mtaio::policy::{Retry, Verdict};
 use mtaio::time::timeout;
-use mtaio::{CancellationToken, GiveUp, RuntimeExt};
+use mtaio::{CancellationToken, Runtime, RuntimeExt};
 use mtaio_http::{ClientLayer, ReceiveDeadline};
 use mtaio_hyper::Server;
 use mtaio_sim::Sim;
@@ -40,13 +40,13 @@ fn only_statuses_that_are_5xx_failures_open_the_breaker() {
 }
 
 #[test]
-fn a_retry_around_the_client_resends_a_failed_post_unless_it_gives_up() {
+fn a_retry_around_the_client_resends_a_post_only_if_it_was_throttled() {
     Sim::run(0, async |rt| {
         let retry = Retry::builder().classify(|error: &anyhow::Error| Verdict::of(&**error));
         let retry = retry.build().unwrap();
 
-        let cases = [("POST", 500), ("POST", 504), ("PATCH", 502)];
-        for ((method, status), gives_up) in cases.into_iter().flat_map(|c| [(c, false), (c, true)])
+        for (method, status, expected) in
+            [("POST", 500, 1), ("POST", 504, 1), ("PATCH", 502, 1), ("POST", 429, 3)]
         {
             let received = Arc::new(AtomicU32::new(0));
             let counter = Arc::clone(&received);
@@ -61,29 +61,28 @@ fn a_retry_around_the_client_resends_a_failed_post_unless_it_gives_up() {
                 let request = Request::builder().method(method).uri("http://payments/");
                 let response = client.send(request.body(Bytes::new())?).await?;
                 match client.failure(&response) {
-                    Some(failure) if gives_up => Err(GiveUp::new(failure).into()),
                     Some(failure) => Err(failure.into()),
                     None => anyhow::Ok(()),
                 }
             });
             call.await.unwrap_err();
-            let expected = if gives_up { 1 } else { 3 };
             assert_eq!(received.load(Ordering::Relaxed), expected, "{method} {status}");
         }
     });
 }
 
 #[test]
-fn only_a_deadline_disconnects_a_client_that_stalls_its_request_body() {
-    for has_deadline in [true, false] {
+fn a_stalled_request_body_ends_at_the_deadline_or_the_idle_timeout() {
+    for (has_deadline, seconds) in [(true, 5), (false, 75)] {
         Sim::run(0, async |rt| {
             let net = Net::new(&rt);
             let host = net.host("shop");
             let mut router = Router::new().route("/", post(async |body: String| body));
             if has_deadline {
-                router = router.layer(ReceiveDeadline::new(&host, 5 * SECOND).unwrap());
+                router =
+                    router.layer(ReceiveDeadline::new(&host, 5 * SECOND).unwrap().trust_callers());
             }
-            let server = Server::bounded_builder().bind(&host, "0.0.0.0:80").unwrap();
+            let server = Server::bind(&host, "0.0.0.0:80").unwrap();
             let _server = host.spawn(server.serve(router, &CancellationToken::new()));
 
             let mut client = net.host("laptop").connect("shop:80").await.unwrap();
@@ -91,8 +90,9 @@ fn only_a_deadline_disconnects_a_client_that_stalls_its_request_body() {
             client.write_all(request).await.unwrap();
 
             let mut response = Vec::new();
-            let closed = timeout(&rt, 60 * MINUTE, client.read_to_end(&mut response)).await;
-            assert_eq!(closed.is_ok(), has_deadline);
+            let start = rt.now();
+            timeout(&rt, 60 * MINUTE, client.read_to_end(&mut response)).await.unwrap().unwrap();
+            assert_eq!((rt.now() - start).as_secs(), seconds);
         });
     }
 }
