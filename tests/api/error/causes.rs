@@ -67,17 +67,17 @@ fn exhausted_retries_pass_the_flag_on() {
 }
 
 #[test]
-fn a_wrapper_without_a_source_shows_the_causes_after_a_plain_question_mark() {
-    let shared = || Arc::new(PolicyError::Failed(failure()));
+fn a_shared_error_shows_the_causes_after_a_plain_question_mark() {
+    let shared = || Arc::new(PolicyError::Failed(GiveUp::new(failure())));
     let remote = DistributedError::Decode { key: "tea".into(), source: not_found().into() };
     let errors: [anyhow::Error; 4] = [
         LoadError::Failed(shared()).into(),
         LayeredError::Failed(shared()).into(),
         <LayeredError>::from(remote).into(),
-        ServeError::Stage(in_stage(failure())).into(),
+        ServeError::Stage(in_stage(GiveUp::new(failure()))).into(),
     ];
     for error in errors {
-        reaches_the_root_cause(&error);
+        reaches_the_root_cause(&mtaio::with_causes(error.as_ref()));
     }
 }
 
@@ -114,4 +114,14 @@ fn close_errors_show_their_causes() {
             reaches_the_root_cause(&outcome.await.into_result().unwrap_err());
         }
     });
+}
+
+#[test]
+fn a_stage_that_ends_a_served_run_keeps_its_error() {
+    let error = anyhow::Error::from(ServeError::Stage(in_stage(GiveUp::new(not_found()))));
+    assert!(GiveUp::is_in(error.as_ref()));
+    assert!(mtaio::error::find_cause::<super::NotFound>(error.as_ref()).is_some());
+
+    let error = anyhow::Error::from(ServeError::Stage(in_stage("down".to_owned())).into_std());
+    assert_eq!(format!("{error:#}"), "the pipeline failed: stage `price` failed: down");
 }

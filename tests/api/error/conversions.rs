@@ -159,9 +159,11 @@ fn a_gather_error_shows_its_cause_once() {
     let error = GatherError::Failed { index: 4, error: elapsed() };
     assert_eq!(chain(&error), ["item 4 failed", "not done within 1s"]);
     assert_eq!(format!("{error:#}"), "item 4 failed: not done within 1s");
-    // A failed load has no source, so its message carries the cause.
     let load = LoadError::Failed(Arc::new(error));
-    assert_eq!(chain(&load), ["the value could not be loaded: item 4 failed: not done within 1s"]);
+    assert_eq!(
+        chain(&load),
+        ["the value could not be loaded", "item 4 failed", "not done within 1s"]
+    );
 }
 
 #[test]

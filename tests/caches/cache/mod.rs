@@ -1,6 +1,7 @@
 //! The in-process cache, shared caches, and their codecs.
 
 mod codec;
+mod errors;
 mod in_process;
 mod max_refreshes;
 mod shared;
