@@ -41,7 +41,7 @@ impl Retryable for CodecError {
 }
 
 /// Why the data stored under a key is not a valid value for this cache.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum EnvelopeError {
     /// The data was not written by this library. Give the cache a `namespace` of its own.
@@ -69,6 +69,23 @@ pub enum EnvelopeError {
     },
 }
 
+// Leaves out the key, which may be a secret.
+impl fmt::Debug for EnvelopeError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Foreign => f.write_str("Foreign"),
+            Self::Format { found, known } => {
+                f.debug_struct("Format").field("found", found).field("known", known).finish()
+            }
+            Self::Damaged => f.write_str("Damaged"),
+            Self::Schema { found, expected } => {
+                f.debug_struct("Schema").field("found", found).field("expected", expected).finish()
+            }
+            Self::OtherKey { .. } => f.debug_struct("OtherKey").finish_non_exhaustive(),
+        }
+    }
+}
+
 impl fmt::Display for EnvelopeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -80,7 +97,7 @@ impl fmt::Display for EnvelopeError {
             Self::Schema { found, expected } => {
                 write!(f, "the value has schema version {found}, expected {expected}")
             }
-            Self::OtherKey { found } => write!(f, "the value belongs to the key `{found}`"),
+            Self::OtherKey { .. } => f.write_str("the value belongs to another key"),
         }
     }
 }

@@ -22,7 +22,10 @@ async fn json_reads_no_other_codec_and_no_other_reads_json<R: Runtime>(rt: R) {
             writer.insert(&key, &value).await.expect("`insert` should succeed");
             assert_eq!(writer.get(&key).await.ok(), Some(Some(value)));
             let error = reader.get(&key).await.expect_err("decoding should fail").to_string();
-            assert!(error.contains("`mtaio:v1:key`") && error.contains("another codec"), "{error}");
+            assert!(
+                error.starts_with("can't decode a value") && error.contains("another codec"),
+                "{error}"
+            );
         }
         // An absent value needs no codec.
         writer

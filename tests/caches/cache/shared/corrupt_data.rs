@@ -193,11 +193,11 @@ fn codec_errors_identify_the_value() {
         let cache = DistributedCache::<u32, u32>::builder().node("ada", node).codec(Picky);
         let cache = cache.build(&rt).unwrap();
         let error = cache.insert(&1, &3).await.unwrap_err();
-        let message = "can't encode the value of `mtaio:v1:1`: it is odd";
+        let message = "can't encode a key or its value: it is odd";
         assert_eq!(error.to_string(), message);
         cache.insert(&2, &70).await.unwrap();
         let error = cache.get(&2).await.unwrap_err();
-        assert_eq!(error.to_string(), "can't decode the value of `mtaio:v1:2`: it begins with a 7");
+        assert_eq!(error.to_string(), "can't decode a value: it begins with a 7");
         cache.insert(&2, &80).await.unwrap();
         assert_eq!(cache.get(&2).await.ok(), Some(Some(80)));
     });
@@ -212,7 +212,7 @@ fn oversized_values_are_not_sent() {
         let key = "key".to_owned();
         let error =
             cache.insert(&key, &"x".repeat(1_001)).await.expect_err("the size limit should apply");
-        let message = "the value of `mtaio:v1:key` is too large: 1001 bytes, expected 1000 or less";
+        let message = "a value is too large: 1001 bytes, expected 1000 or less";
         assert_eq!(error.to_string(), message);
         assert_eq!(node.stats().insertions, 0);
         cache.insert(&key, &"x".repeat(1_000)).await.unwrap();

@@ -92,7 +92,7 @@ async fn errors_report_which_nodes_failed<R: Runtime>(rt: R) {
         .node("ada", Always(|| NodeError::refused("wrong password")));
     let cache = cache.build_with_runtime(&rt).expect("valid settings");
     let error = cache.get(&1).await.expect_err("the call should fail");
-    let message = "read of `mtaio:v1:1`: 0 of 1 nodes answered; `ada`: the node rejected the call: wrong password";
+    let message = "read: 0 of 1 nodes answered; `ada`: the node rejected the call: wrong password";
     assert_eq!(error.to_string(), message);
     assert!(!error.is_retryable(), "a rejection should not be retryable");
     let DistributedError::Quorum(error) = error else { panic!("{error}") };

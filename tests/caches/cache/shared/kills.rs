@@ -85,12 +85,12 @@ fn two_nodes_are_lost() {
 
         let begun = rt.now();
         let error = cache.get(&1).await.expect_err("one node should not be a quorum");
-        assert!(error.to_string().starts_with("read of `mtaio:v1:1`: "), "{error}");
+        assert!(error.to_string().starts_with("read: "), "{error}");
         assert!(mtaio::Retryable::is_retryable(&error));
         let error = cache.insert(&1, &11).await.expect_err("one node should not be a quorum");
-        assert!(error.to_string().starts_with("insertion of `mtaio:v1:1`: "), "{error}");
+        assert!(error.to_string().starts_with("insertion: "), "{error}");
         let error = cache.remove(&2).await.expect_err("one node should not be a quorum");
-        assert!(error.to_string().starts_with("removal of `mtaio:v1:2`: "), "{error}");
+        assert!(error.to_string().starts_with("removal: "), "{error}");
         assert!(rt.now() - begun <= ms(4 * 100), "each call should end within its timeouts");
         cache.settled().await;
 
