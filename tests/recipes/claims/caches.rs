@@ -44,14 +44,14 @@ fn every_caller_waits_for_a_reload_but_none_during_the_backoff() {
 }
 
 #[test]
-fn finish_loads_within_ends_a_hang_of_get_or_refresh_but_not_of_get_or_load() {
+fn finish_loads_within_ends_a_hang_of_get_or_refresh_and_of_get_or_load() {
     Sim::run(0, async |rt| {
         let cache = TtlCache::builder(10).finish_loads_within(SECOND).build(&rt).unwrap();
         let cache: Arc<TtlCache<u32, u32>> = Arc::new(cache);
         let hang = pending::<io::Result<u32>>;
 
         assert!(timeout(&rt, MINUTE, cache.get_or_refresh(&1, hang)).await.is_ok());
-        assert!(timeout(&rt, MINUTE, cache.get_or_load(&2, hang)).await.is_err());
+        assert!(timeout(&rt, MINUTE, cache.get_or_load(&2, hang)).await.is_ok());
     });
 }
 

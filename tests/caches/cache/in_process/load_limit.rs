@@ -211,13 +211,33 @@ async fn reaching_the_limit_is_cached_like_any_error<R: Runtime>(rt: R) {
     assert_eq!(service.cache.stats().error_hits, 1);
 }
 
-async fn a_loader_that_borrows_has_no_limit<R: Runtime>(rt: R) {
-    let service = Service::new(&rt, limited(secs(1)));
-    let load = async || {
-        rt.sleep(secs(5)).await;
+async fn a_loader_that_borrows_has_the_same_limit<R: Runtime>(rt: R) {
+    let service = Service::new(&rt, limited(secs(1)).error_ttl(secs(60)));
+    let cache = &service.cache;
+    let load = async |latency| {
+        assert_eq!(Deadline::current(), None);
+        service.origin.next();
+        rt.sleep(latency).await;
         Ok::<_, &str>(1)
     };
-    assert_eq!(service.cache.get_or_load(&7, load).await.ok(), Some(1));
+    assert_eq!(cache.get_or_load(&6, || load(ms(900))).await.ok(), Some(1));
+
+    let one = || cache.get_or_load(&7, || load(secs(5)));
+    let many = cache.get_or_load_many(&[8, 9], |_| async { Ok([(8, load(secs(5)).await?)]) });
+    let (first, waiter, many) = futures::join!(one(), one(), many);
+    for loaded in [first, waiter, one().await, cache.get_or_load(&9, || load(ms(1))).await] {
+        assert_reached(&loaded, secs(1));
+    }
+    assert_reached(&many, secs(1));
+    assert_eq!((service.origin.loads(), cache.stats().error_hits), (3, 2));
+}
+
+async fn a_deadline_before_the_limit_fails_only_its_own_caller<R: Runtime>(rt: R) {
+    let cache = Service::new(&rt, limited(secs(5)).error_ttl(secs(60))).cache;
+    let hangs = cache.get_or_load(&7, pending::<Result<u32, ()>>);
+    let left = Deadline::after(&rt, secs(1)).run(&rt, hangs).await;
+    assert!(matches!(left, Ok(Err(LoadError::Elapsed(elapsed))) if elapsed.is_inherited()));
+    assert_eq!(cache.get_or_load(&7, async || Ok::<_, ()>(1)).await.ok(), Some(1));
 }
 
 async fn a_waiter_loads_after_an_abandoned_load_panics<R: Runtime>(rt: R) {
@@ -271,7 +291,8 @@ mtaio_test::in_virtual_time!(
     a_reload_continues_after_a_soft_timeout_until_the_limit,
     an_invalidation_keeps_an_abandoned_load_out,
     reaching_the_limit_is_cached_like_any_error,
-    a_loader_that_borrows_has_no_limit,
+    a_loader_that_borrows_has_the_same_limit,
+    a_deadline_before_the_limit_fails_only_its_own_caller,
 );
 
 #[test]
