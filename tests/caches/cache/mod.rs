@@ -5,3 +5,4 @@ mod errors;
 mod in_process;
 mod max_refreshes;
 mod shared;
+mod task_locals;
