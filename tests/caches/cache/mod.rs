@@ -2,6 +2,7 @@
 
 mod codec;
 mod errors;
+mod hangs;
 mod in_process;
 mod max_refreshes;
 mod shared;

@@ -358,36 +358,6 @@ fn warnings(
 }
 
 #[test]
-fn a_load_that_is_handed_over_for_too_long_logs_one_warning() {
-    for (calls, expected) in [(55, 0), (200, 1)] {
-        let logged = warnings(TtlCache::builder(100), async |service| {
-            assert_eq!(service.serve_impatient_callers(calls).await, 0);
-        });
-        assert_eq!(logged.matches("set `finish_loads_within`").count(), expected, "{logged}");
-    }
-}
-
-#[test]
-fn short_loads_that_follow_each_other_log_no_warning() {
-    let logged = warnings(TtlCache::builder(100), async |service| {
-        // The lease keeps one flight alive, in which each load is handed over and then dropped.
-        let _lease = service.cache.lease(&7);
-        for _ in 0..4 {
-            let first = service.spawn(HANGS);
-            service.rt.sleep(secs(1)).await;
-            let second = service.spawn(HANGS);
-            for caller in [first, second] {
-                service.rt.sleep(secs(20)).await;
-                drop(caller);
-            }
-            service.rt.sleep(secs(1)).await;
-        }
-        assert_eq!(service.origin.loads(), 4);
-    });
-    assert_eq!(logged, "");
-}
-
-#[test]
 fn a_failure_is_a_warning_only_if_its_caller_has_left() {
     let logged = warnings(limited(secs(90)), async |service| {
         assert_reached(&service.get(HANGS).await, secs(90));

@@ -57,7 +57,7 @@ fn another_instance_takes_over_from_a_hung_refresh() {
             read(&b, Ok(Some(2))).await.unwrap();
         }
         assert_eq!(a.get(&0).await.ok(), Some(Some(2)));
-        rt.sleep(ms(70_000)).await;
+        rt.sleep(ms(90_000)).await;
         assert_eq!(a.stats().local.load_failures, 1, "the hung load should be dropped");
     });
 }
