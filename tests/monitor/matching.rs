@@ -284,7 +284,7 @@ async fn compare_with_the_reference(rt: Sim) {
         Signal::value("requests_total"),
         Signal::rate("requests_total", 3 * SECOND),
         Signal::increase("requests_total", 3 * SECOND),
-        Signal::percentile("seconds", 90.0),
+        Signal::value("seconds_count"),
         Signal::value("seconds_sum").over(Signal::value("seconds_count")),
     ];
 

@@ -67,7 +67,8 @@ fn an_average_response_time() {
         [],
         "a histogram has no single value"
     );
-    let p99 = only(&values(Signal::percentile("response_seconds", 99.0), change));
+    let p99 =
+        only(&values(Signal::recent_percentile("response_seconds", 99.0, SECOND * 10), change));
     assert!((p99 - 0.75).abs() < 0.0075, "{p99}");
 }
 
@@ -78,8 +79,8 @@ fn percentiles_of_a_histogram_without_a_window() {
         let times = registry.histogram_with("times", "Times.", &options).unwrap();
         times.record(f64::from(look));
     };
-    assert_eq!(only(&values(Signal::percentile("times", 100.0), change)), 2.0);
-    assert_eq!(only(&values(Signal::percentile("times", 0.0), change)), 0.0);
+    assert_eq!(only(&values(Signal::recent_percentile("times", 100.0, SECOND * 10), change)), 2.0);
+    assert_eq!(only(&values(Signal::recent_percentile("times", 0.0, SECOND * 10), change)), 0.0);
 }
 
 #[test]

@@ -300,9 +300,6 @@ fn rules(rt: &Sim, table: &mut Table) {
         signal(Signal::mean("a", d))
     });
     let percents = [-0.1, 100.1, f64::NAN, f64::INFINITY, f64::NEG_INFINITY];
-    table.each("monitor::Signal::percentile", "percent", percents, "0 to 100", |percent| {
-        signal(Signal::percentile("a", percent))
-    });
 
     let of = "monitor::Signal::recent_percentile";
     let recent = |name: &str, percent, window| {

@@ -50,7 +50,7 @@ fn a_rule_that_selects_by_a_dropped_label_warns_once() {
         let times = times.unwrap();
         let mean = Signal::mean("reply_seconds", ms(60_000));
         let recent = Signal::recent_percentile("reply_seconds", 99.0, ms(60_000));
-        let slowest = Signal::percentile("reply_seconds", 99.0);
+        let slowest = recent.clone();
         let monitor = Monitor::builder(&rt)
             .registry(&registry)
             .without_system()
