@@ -73,6 +73,25 @@ fn an_average_response_time() {
 }
 
 #[test]
+fn the_sum_of_a_mean_is_the_mean_of_all_series() {
+    let change = |registry: &Registry, _| {
+        let options = HistogramOptions::new();
+        let times = registry.histograms("times", "Times.", ["route", "status"], &options).unwrap();
+        (0..3).for_each(|_| times.with(["/a", "200"]).record(1.0));
+        times.with(["/a", "500"]).record(5.0);
+        (0..4).for_each(|_| times.with(["/b", "200"]).record(4.0));
+    };
+    let mean = || Signal::mean("times", SECOND * 10);
+    assert_eq!(only(&values(mean().sum(), change)), 3.0);
+    assert_eq!(only(&values(mean().sum_by(&["route"]).sum(), change)), 3.0);
+    assert_eq!(only(&values(mean().having("route", "/a").sum(), change)), 2.0);
+    assert_eq!(
+        values(mean().sum_by(&["route"]), change),
+        [(r#"{route="/a"}"#.into(), 2.0), (r#"{route="/b"}"#.into(), 4.0)]
+    );
+}
+
+#[test]
 fn percentiles_of_a_histogram_without_a_window() {
     let change = |registry: &Registry, look| {
         let options = HistogramOptions::new();
