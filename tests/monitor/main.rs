@@ -20,6 +20,7 @@ mod history;
 mod lag;
 #[cfg(feature = "tracing")]
 mod logs;
+mod lower_bounds;
 mod matching;
 mod monitor;
 mod new_series;
