@@ -1,4 +1,4 @@
-//! An alert keeps firing while its rule can't read the system.
+//! An alert keeps firing while its rule can't read the system, or its collector panics.
 
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
@@ -245,4 +245,64 @@ fn alerts_outlast_a_lack_of_descriptors() {
         assert_eq!((monitor.firing().len(), missing()), (3, always_missing));
         assert_eq!(monitor.stats().episodes, 3);
     });
+}
+
+/// Reports a backlog and counts errors until `busy_for`, and panics during `gap`.
+fn watch_shop(rt: &Sim, registry: &Registry, name: &'static str, busy_for: u32, gap: Range<u32>) {
+    let clock = rt.clone();
+    let start = rt.now();
+    let collector = move |metrics: &mut Collection| {
+        let second = (clock.now() - start).as_secs() as u32;
+        assert!(!gap.contains(&second), "on purpose");
+        let labels = [("name", name)];
+        metrics.gauge("backlog", "Backlog.", &labels, f64::from(second < busy_for));
+        metrics.counter("errors_total", "Errors.", &labels, second.min(busy_for).into());
+    };
+    registry.register(collector).unwrap();
+}
+
+/// The north panics during `gap`. The south never does, and recovers after 150 s.
+fn shop_alerts(rule: Rule, busy_for: u32, gap: Range<u32>) -> Vec<(AlertState, u64)> {
+    Sim::run(0, async |rt| {
+        let registry = Registry::new();
+        watch_shop(&rt, &registry, "north", busy_for, gap);
+        watch_shop(&rt, &registry, "south", 150, 0..0);
+        alerts(&rt, Monitor::builder(&rt).registry(&registry).without_system().rule(rule)).await
+    })
+}
+
+#[test]
+fn a_collector_that_panics_changes_neither_its_own_alerts_nor_those_of_others() {
+    let backlog = || Signal::value("backlog");
+    let errors = || Signal::increase("errors_total", SECOND * 60);
+    for rule in [
+        Rule::above("value", backlog(), 0.5),
+        Rule::above("sum", backlog().sum(), 0.5),
+        Rule::above("sum by", backlog().sum_by(&["name"]), 0.5),
+        Rule::above("other", backlog().having("name", "south").sum(), 0.5),
+        Rule::above("increase", errors(), 45.0),
+        Rule::above("volume", backlog(), 0.5).min_volume(errors().sum(), 45.0),
+        Rule::below("stall", errors().having("name", "north"), 45.0),
+    ] {
+        // That volume is a sum, so the south's alert needs the north too.
+        let gaps: &[_] = if rule.name() == "volume" {
+            &[200..210, 200..400]
+        } else {
+            &[100..110, 100..140, 100..300]
+        };
+        let expected = shop_alerts(rule.clone(), 500, 0..0);
+        assert!(!expected.is_empty(), "{rule}");
+        for gap in gaps {
+            assert_eq!(shop_alerts(rule.clone(), 500, gap.clone()), expected, "{rule} in {gap:?}");
+        }
+    }
+}
+
+#[test]
+fn an_alert_of_a_collector_that_panics_resolves_after_its_recovery_or_an_hour() {
+    let rule = Rule::above("backlog", Signal::value("backlog").having("name", "north"), 0.5);
+    for (gap, resolved) in [(100..300, 300), (100..9_999, 3_700)] {
+        let expected = [(AlertState::Firing, 0), (AlertState::Resolved, resolved)];
+        assert_eq!(shop_alerts(rule.clone(), 200, gap), expected);
+    }
 }

@@ -8,7 +8,7 @@ use super::alert::{Alert, AlertState};
 use super::rule::{Observation, Rule};
 use crate::monitor::metrics::snapshot::{Labels, Pair};
 
-/// How much longer an alert fires if its rule can't read the system. Without a limit, a source that
+/// How much longer an alert fires if its rule can't read a metric. Without a limit, a source that
 /// has lost a field for good would never resolve it.
 pub(super) const MAX_HOLD: Duration = Duration::from_secs(3_600);
 
@@ -27,7 +27,7 @@ enum State {
     Pending,
     /// The condition is true.
     Firing,
-    /// The rule has been unable to read the system `since` then. The alert keeps firing.
+    /// The rule has been unable to read a metric `since` then. The alert keeps firing.
     Held { since: Instant },
     /// The condition has been false or unknown `since` then, and was first known to be false at
     /// `false_since`. The alert keeps firing until that is `keep_for` ago.
@@ -40,18 +40,18 @@ enum State {
 enum Condition {
     True,
     False,
-    /// The rule can't read the system.
+    /// The rule can't read a metric.
     Unknown,
 }
 
-/// One evaluation of a rule, for all of its series.
+/// One evaluation of a rule, for one of its series.
 pub(super) struct Evaluation<'a> {
     pub(super) rule: &'a Rule,
     pub(super) at: Instant,
     pub(super) wall_clock: SystemTime,
     /// The time between two readings.
     pub(super) interval: Duration,
-    /// Whether the rule reads a system metric that is unavailable.
+    /// Whether the series needs a system metric that is unavailable, or a collector that panics.
     pub(super) is_blind: bool,
 }
 

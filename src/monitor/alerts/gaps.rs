@@ -77,6 +77,8 @@ impl Gaps {
         if gap_end == Some(context.at) && context.metrics.family(name).is_none() {
             return true;
         }
-        gap_end.max(self.stall_end).is_some_and(|end| measure.lacks_baseline(name, end, context))
+        gap_end
+            .max(self.stall_end)
+            .is_some_and(|end| measure.lacks_baseline(name, None, end, context))
     }
 }

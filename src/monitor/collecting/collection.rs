@@ -46,6 +46,8 @@ pub(crate) struct Notes {
     pub(crate) keys: BTreeMap<Option<u64>, BTreeSet<Arc<str>>>,
     /// The metrics of the system that a collector may have omitted because it can't read them.
     pub(crate) unreadable: BTreeMap<&'static str, Unsupported>,
+    /// The ids of the collectors that panicked.
+    pub(crate) panicked: BTreeSet<u64>,
 }
 
 /// The samples that were left out.
@@ -179,6 +181,7 @@ impl Collection {
         self.notes.complete.extend(other.notes.complete);
         self.notes.keys.extend(other.notes.keys);
         self.notes.unreadable.extend(other.notes.unreadable);
+        self.notes.panicked.extend(other.notes.panicked);
         for (title, mut shown) in other.notes.sections {
             let metrics = mem::take(&mut shown.metrics);
             self.notes.sections.entry(title).or_insert_with(|| shown).metrics.extend(metrics);
