@@ -69,7 +69,33 @@ async fn every_handle_counts<R: Runtime>(rt: R) {
     assert_eq!(value(&other, "policy_attempts_total"), Some(2.0), "the listener should stay");
 }
 
-mtaio_test::on_every_runtime!(every_handle_counts);
+async fn a_policy_without_a_retry_counts_its_calls<R: Runtime>(rt: R) {
+    let registry = Registry::new();
+    let own = PolicyCounts::new();
+    let settings = PolicySettings { retry: None, ..Default::default() };
+    let builder = Policy::builder(&rt).listener(own.clone());
+    let supplier = builder.settings(&settings, UnlessPermanent).unwrap().build().unwrap();
+    registry.watch_policy("supplier", &supplier).unwrap();
+    registry.watch("own", move || own.clone()).unwrap();
+
+    supplier.run(|_| async { anyhow::Ok(()) }).await.unwrap();
+    supplier.run(|_| fail()).await.unwrap_err();
+    let not_found = async |_| anyhow::Result::<()>::Err(mtaio::GiveUp::new("404").into());
+    supplier.run(not_found).await.unwrap_err();
+
+    let text = registry.render();
+    for name in ["supplier", "own"] {
+        for line in [
+            format!("mtaio_policy_attempts_total{{name=\"{name}\"}} 3\n"),
+            format!("mtaio_policy_gave_up_total{{name=\"{name}\",reason=\"attempts\"}} 1\n"),
+            format!("mtaio_policy_gave_up_total{{name=\"{name}\",reason=\"stopped\"}} 1\n"),
+        ] {
+            assert!(text.contains(&line), "{line} should be in {text}");
+        }
+    }
+}
+
+mtaio_test::on_every_runtime!(every_handle_counts, a_policy_without_a_retry_counts_its_calls);
 
 #[test]
 fn the_metrics_follow_new_settings() {
@@ -87,7 +113,7 @@ fn the_metrics_follow_new_settings() {
 
         supplier.apply(&PolicySettings::default()).unwrap();
         supplier.run(|_| fail()).await.unwrap_err();
-        assert_eq!(value(&registry, "policy_attempts_total"), Some(3.0));
+        assert_eq!(value(&registry, "policy_attempts_total"), Some(1.0 + 3.0));
         assert_eq!(value(&registry, "policy_timed_out_total"), Some(1.0));
         assert_eq!(value(&registry, "breaker_state"), Some(1.0));
     });

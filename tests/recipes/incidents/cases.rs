@@ -160,7 +160,7 @@ pub(super) static HEALTHY: [Healthy; 35] = [
     ("debouncer with a long max_delay", |it| caches::debouncer(it, OK, MINUTE), &[]),
     ("nearly always 404", |it| calls::lookups(it, 100), &[]),
     ("route fails and goes quiet", http::route_fails_and_goes_quiet, &[]),
-    ("webhooks with a dead host", http::webhooks, &["BreakerStaysOpen"]),
+    ("webhooks with a dead host", http::webhooks, &["BreakerStaysOpen", "HostFails"]),
     ("nearly always 404 in a cache", caches::cached_lookups, &[]),
     ("nearly always 404 in a client", http::client_lookups, &[]),
     ("queue drained on a schedule", queues::queue_drained_on_a_schedule, &[]),
