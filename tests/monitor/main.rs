@@ -44,6 +44,7 @@ mod scrapes;
 mod shutdown;
 mod signals;
 mod stats;
+mod supervised_tasks;
 mod symptoms;
 mod system;
 mod threads;
