@@ -27,7 +27,7 @@ fn read_after_a_lost_replay(replicas: usize, down: usize) -> Option<u32> {
         let nodes: Vec<_> = (0..replicas).map(node).collect::<Result<_, _>>().unwrap();
         let process = || {
             let builder = DistributedCache::<u32, u32>::builder();
-            let mut builder = builder.default_ttl(60 * MINUTE).keep_removals(60 * MINUTE);
+            let mut builder = builder.default_ttl(60 * MINUTE);
             for (number, node) in nodes.iter().enumerate() {
                 builder = builder.node(number.to_string(), node.clone());
             }

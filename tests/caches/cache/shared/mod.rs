@@ -39,6 +39,7 @@ mod slow_loads;
 mod tag_lifetimes;
 mod tags;
 mod tags_of_key;
+mod tombstones;
 mod two_nodes;
 mod undecodable;
 mod unreachable;
