@@ -115,3 +115,14 @@ fn nodes() {
         );
     });
 }
+
+#[test]
+fn a_cache_requires_a_namespace() {
+    mtaio_sim::Sim::run(0, async |rt| {
+        let node = mtaio::cache::MemoryNode::new(&rt, 1 << 20).expect("valid settings");
+        let unnamed = DistributedCache::<u32, u64>::builder().node("ada", node).build(&rt);
+        let error = unnamed.expect_err("a namespace should be required");
+        assert_eq!(error.field(), "namespace");
+        assert!(error.to_string().contains(r#"`namespace("mtaio")` opens"#), "{error}");
+    });
+}
