@@ -93,7 +93,10 @@ fn caches() {
     Sim::run(0, |rt| async move {
         let cache = Arc::new(TtlCache::<Word, Word>::builder(9).build(&rt).unwrap());
         let node = MemoryNode::new(&rt, 1 << 20).unwrap();
-        let shared = DistributedCache::<String, u32>::builder().node("one", node).build(&rt);
+        let shared = DistributedCache::<String, u32>::builder()
+            .namespace("mtaio")
+            .node("one", node)
+            .build(&rt);
         let near = LayeredCache::builder(&shared.unwrap()).build().unwrap();
         spawn_each! { rt;
             [cache] cache.get_or_load(&"a", async || echo("ada").await).await.unwrap();

@@ -170,7 +170,7 @@ async fn caches(rt: DynRuntime) {
     let shared = async || {
         let faults = NodeFaults::new().latency(ms(1), ms(1));
         let node = FaultNode::new(rt, MemoryNode::new(rt, 1 << 20).unwrap(), faults).unwrap();
-        let builder = DistributedCache::<u32, u32>::builder().node("node", node);
+        let builder = DistributedCache::<u32, u32>::builder().namespace("mtaio").node("node", node);
         builder.tags_of(|_, _| ["all"]).node_timeout(2 * LONG).build(rt).unwrap()
     };
     let layered = async || LayeredCache::builder(&shared().await).build().unwrap();

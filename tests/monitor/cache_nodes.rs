@@ -20,7 +20,10 @@ impl Instance {
     fn new(rt: &Sim, replicas: usize) -> Self {
         let memory = || MemoryNode::new(rt, 1 << 20).unwrap();
         let node = FaultNode::new(rt, memory(), NodeFaults::new()).unwrap();
-        let mut cache = DistributedCache::builder().node("0", node.clone()).replication(replicas);
+        let mut cache = DistributedCache::builder()
+            .namespace("mtaio")
+            .node("0", node.clone())
+            .replication(replicas);
         for number in 1..replicas {
             cache = cache.node(number.to_string(), memory());
         }
@@ -103,7 +106,8 @@ fn a_node_is_not_probed_until_its_health_is_read() {
     Sim::run(0, async |rt| {
         let memory = MemoryNode::new(&rt, 1 << 20).unwrap();
         let node = FaultNode::new(&rt, memory, NodeFaults::new()).unwrap();
-        let cache = DistributedCache::<u32, u32>::builder().node("0", node.clone());
+        let cache =
+            DistributedCache::<u32, u32>::builder().namespace("mtaio").node("0", node.clone());
         let cache = cache.build(&rt).unwrap();
         node.set_link(Link::Down);
         for key in 0..10 {

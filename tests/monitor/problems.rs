@@ -229,7 +229,9 @@ fn a_cache_node_is_listed_while_it_gets_no_calls() {
         let page = Page::new(&rt, "shop", &registry);
         let node = MemoryNode::new(&rt, 1 << 20).unwrap();
         let node = FaultNode::new(&rt, node, NodeFaults::new()).unwrap();
-        let cache = DistributedCache::<u32, u32>::builder().node("redis-1", node.clone());
+        let cache = DistributedCache::<u32, u32>::builder()
+            .namespace("mtaio")
+            .node("redis-1", node.clone());
         let cache = cache.build(&rt).unwrap();
         let watched = cache.clone();
         registry.watch("sessions", move || watched.clone()).unwrap();
@@ -255,7 +257,9 @@ fn a_silent_cache_node_is_listed_although_deadlines_keep_its_breaker_closed() {
         let page = Page::new(&rt, "shop", &registry);
         let node = MemoryNode::new(&rt, 1 << 20).unwrap();
         let node = FaultNode::new(&rt, node, NodeFaults::new()).unwrap();
-        let cache = DistributedCache::<u32, u32>::builder().node("redis-1", node.clone());
+        let cache = DistributedCache::<u32, u32>::builder()
+            .namespace("mtaio")
+            .node("redis-1", node.clone());
         let cache = cache.build(&rt).unwrap();
         let watched = cache.clone();
         registry.watch("sessions", move || watched.clone()).unwrap();

@@ -174,7 +174,7 @@ fn the_age_of_many_loads_is_measured_at_most_once_in_100_ms() {
 #[test]
 fn a_layered_cache_has_the_age_of_its_loads_too() {
     Sim::run(0, async |rt| {
-        let remote = DistributedCache::<u32, u32>::builder();
+        let remote = DistributedCache::<u32, u32>::builder().namespace("mtaio");
         let remote =
             remote.node("main", MemoryNode::new(&rt, 1 << 20).unwrap()).build(&rt).unwrap();
         let cache = LayeredCache::builder(&remote).build().unwrap();

@@ -122,6 +122,7 @@ pub async fn fail_to_remove(keeps_cache: bool) -> Result<bool, JsError> {
         node.set_link(Link::Down);
         let period = Duration::from_millis(500);
         let cache = DistributedCache::<u32, u32>::builder()
+            .namespace("mtaio")
             .node("cache-1", node)
             .default_ttl(keeps_cache.then_some(period))
             .keep_removals(period)

@@ -210,7 +210,10 @@ fn near_hits(host: &TokioHost) -> Outcome<Benchmark> {
     let ours = host.runtime.block_on(async {
         let node = MemoryNode::new(&rt, 64 << 20)?;
         let invalidations = node.client().invalidations(1_000)?;
-        let shared = DistributedCache::<u64, u64>::builder().node("cache-1", node).default_ttl(DAY);
+        let shared = DistributedCache::<u64, u64>::builder()
+            .namespace("numbers")
+            .node("cache-1", node)
+            .default_ttl(DAY);
         let shared = shared.build(&rt)?;
         let cache =
             LayeredCache::builder(&shared).local_ttl(DAY).invalidations(invalidations).build()?;

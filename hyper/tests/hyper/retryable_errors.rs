@@ -141,8 +141,10 @@ fn every_error_keeps_its_verdict() {
         check(policy.run(async |_| Err::<(), _>(Failure::Permanent)).await.unwrap_err(), true);
 
         let unreachable = mtaio_redis::RedisNode::builder("redis://api".parse()?).connect(&rt)?;
-        let cache =
-            DistributedCache::<String, String>::builder().node("api", unreachable).build(&rt)?;
+        let cache = DistributedCache::<String, String>::builder()
+            .namespace("mtaio")
+            .node("api", unreachable)
+            .build(&rt)?;
         let key = "key".to_owned();
         check(cache.get(&key).await.unwrap_err(), true);
         let DistributedError::Quorum(quorum) = cache.get(&key).await.unwrap_err() else {

@@ -58,7 +58,7 @@ async fn use_all(rt: &Sim, search: &Search, pool: Faulty) -> anyhow::Result<()> 
     let jobs = jobs.build(rt)?;
     let node = node.build(rt)?;
     let queue = JobQueue::<String>::builder("mails").build(rt, jobs.clone())?;
-    let cache = DistributedCache::<u64, String>::builder().codec(Json);
+    let cache = DistributedCache::<u64, String>::builder().namespace("mtaio").codec(Json);
     let cache = cache.node("postgres", node.clone()).build(rt)?;
     let lease = Lease::builder(&node, "leader").build(rt)?;
     let once = Once::builder(&node, "reports").build(rt)?;

@@ -44,6 +44,7 @@ async fn a_load_that_outlasts_a_tombstone_is_not_stored(on: On) {
     let [a, b] = nodes.clone().map(|node| {
         let invalidations = node.invalidations(1_000).expect("valid settings");
         let shared = DistributedCache::<u32, u32>::builder()
+            .namespace("mtaio")
             .node("cache-1", node)
             .node_timeout(Duration::from_secs(120))
             .keep_removals(keep_removals);

@@ -194,7 +194,8 @@ async fn many_keys_are_loaded_together(on: On) {
 async fn a_near_cache_follows_other_clients(on: On) {
     let server = Server::start();
     let remote = |node: &RedisNode| {
-        let builder = DistributedCache::<u64, u64>::builder().node("redis", node.clone());
+        let builder =
+            DistributedCache::<u64, u64>::builder().namespace("mtaio").node("redis", node.clone());
         builder.build(&on.rt).expect("valid settings")
     };
     let node = on.build(patient(server.endpoint()).track(""));

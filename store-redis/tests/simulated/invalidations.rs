@@ -53,6 +53,7 @@ impl Servers {
         let count = self.servers.borrow().len();
         let nodes: Vec<_> = (0..count).map(|node| self.client(instance, node)).collect();
         let mut shared = DistributedCache::<u32, u32>::builder()
+            .namespace("mtaio")
             .replication(count)
             .default_ttl(HOUR)
             .tags_of(|key, _| (*key == 1).then_some("one"));

@@ -74,7 +74,10 @@ fn recovers_on(
 #[test]
 fn a_distributed_cache_recovers() {
     recovers(async |rt, node| {
-        let cache = DistributedCache::<u32, u32>::builder().node("redis", node).build(rt)?;
+        let cache = DistributedCache::<u32, u32>::builder()
+            .namespace("mtaio")
+            .node("redis", node)
+            .build(rt)?;
         Ok(CALLERS.run(rt, async |_| cache.get(&1).await).await)
     });
 }

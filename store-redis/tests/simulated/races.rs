@@ -22,7 +22,10 @@ async fn barrier<N: CacheNode>(rt: &Sim, node: &N) {
 const NEVER: BreakerConfig = BreakerConfig::new().failure_rate(1.0).window(1_000).min_calls(1_000);
 
 pub(crate) fn remote(rt: &Sim, node: &RedisNode) -> DistributedCache<u64, u64> {
-    let builder = DistributedCache::builder().node("peer", node.clone()).node_breaker(NEVER);
+    let builder = DistributedCache::builder()
+        .namespace("mtaio")
+        .node("peer", node.clone())
+        .node_breaker(NEVER);
     builder.build(rt).unwrap()
 }
 

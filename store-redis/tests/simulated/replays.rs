@@ -34,7 +34,10 @@ fn connect(net: &Net, count: usize) -> DistributedCache<u32, u32> {
         let node = RedisNode::builder(Endpoint::new(*name, 6379)).build(&net.host("api"), connect);
         builder.node(*name, node.unwrap())
     };
-    let builder = DistributedCache::builder().replication(count).default_ttl(3_600 * SECOND);
+    let builder = DistributedCache::builder()
+        .namespace("mtaio")
+        .replication(count)
+        .default_ttl(3_600 * SECOND);
     let builder = if count == 2 { builder.high_availability() } else { builder };
     let builder = SERVERS[..count].iter().fold(builder, add);
     builder.tags_of(|key, _| (*key == 1).then_some("one")).build(&net.host("api")).unwrap()

@@ -48,7 +48,7 @@ async fn use_all(rt: &Host, search: &Search, node: &RedisNode) -> anyhow::Result
         )*};
     }
 
-    let shared = DistributedCache::<String, String>::builder().codec(Json);
+    let shared = DistributedCache::<String, String>::builder().namespace("mtaio").codec(Json);
     let shared = shared.node("redis", node.clone()).build(rt)?;
     let layered = LayeredCache::builder(&shared).build()?;
     let lease = Lease::builder(node, "leader").build(rt)?;

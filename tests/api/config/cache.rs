@@ -179,7 +179,7 @@ type Shared = DistributedCacheBuilder<u32, u64>;
 
 fn shared(rt: &Sim, names: &[&str]) -> Shared {
     let node = || MemoryNode::new(rt, 1_000).unwrap();
-    let builder = DistributedCache::<u32, u64>::builder();
+    let builder = DistributedCache::<u32, u64>::builder().namespace("mtaio");
     names.iter().fold(builder, |builder, name| builder.node(*name, node()))
 }
 
@@ -225,7 +225,7 @@ fn distributed(rt: &Sim, table: &mut Table) {
             Rendezvous::new(names.iter().map(|name| name.as_str()), 1),
         );
     }
-    let names = ["", "a:b", "a*", "\u{e4}", "a b", &"x".repeat(65)].map(str::to_owned);
+    let names = ["a:b", "a*", "\u{e4}", "a b", &"x".repeat(65)].map(str::to_owned);
     let allowed = "1 to 64 of ASCII letters, digits, `-`, `_` and `.`";
     for name in &names {
         let of = "cache::DistributedCacheBuilder::namespace";
@@ -233,6 +233,21 @@ fn distributed(rt: &Sim, table: &mut Table) {
             three().namespace(name).build(rt)
         });
     }
+    table.refused(
+        "cache::DistributedCacheBuilder::namespace",
+        "namespace",
+        "not set",
+        "a name that no other cache on these nodes has; \
+            `namespace(\"mtaio\")` opens the entries that were stored without one",
+        three().namespace("").build(rt),
+    );
+    table.refused(
+        "cache::DistributedCacheBuilder::build",
+        "keep_removals",
+        "not set",
+        "how long to hide a removed value, since replicas have no `default_ttl`",
+        three().replication(3).default_ttl(None).build(rt),
+    );
     table.period("cache::DistributedCacheBuilder::default_ttl", "default_ttl", |d| {
         three().default_ttl(d).build(rt)
     });

@@ -87,7 +87,11 @@ fn futures_of_caches_keep_their_auto_traits() {
     assert_impl!(cache.get_maybe_stale(&1, call), Send);
 
     let node = MemoryNode::new(&rt, 1 << 20).unwrap();
-    let shared = DistributedCache::<u32, u32>::builder().node("a", node).build(&rt).unwrap();
+    let shared = DistributedCache::<u32, u32>::builder()
+        .namespace("mtaio")
+        .node("a", node)
+        .build(&rt)
+        .unwrap();
     let layered = LayeredCache::builder(&shared).build().unwrap();
     assert_impl!(layered.get(&1), Send);
     assert_impl!(layered.get_or_load(&1, call), Send);

@@ -57,7 +57,12 @@ async fn cached_function(rt: Tokio) {
 
 fn layered(rt: &impl Runtime) -> LayeredCache<u32, u32> {
     let node = MemoryNode::new(rt, 1 << 20).unwrap();
-    let shared = DistributedCache::builder().node("a", node).default_ttl(MINUTE).build(rt).unwrap();
+    let shared = DistributedCache::builder()
+        .namespace("mtaio")
+        .node("a", node)
+        .default_ttl(MINUTE)
+        .build(rt)
+        .unwrap();
     LayeredCache::builder(&shared).refresh_ahead(0.5).build().unwrap()
 }
 

@@ -29,7 +29,10 @@ impl Cache {
     }
 
     fn layered(rt: &impl Runtime, node: MemoryNode, max: usize) -> Self {
-        let shared = DistributedCache::builder().node("a", node).default_ttl(ms(1_000_000_000));
+        let shared = DistributedCache::builder()
+            .namespace("mtaio")
+            .node("a", node)
+            .default_ttl(ms(1_000_000_000));
         let cache = LayeredCache::builder(&shared.build(rt).expect("valid settings"));
         Self::Layered(cache.refresh_ahead(1e-8).max_refreshes(max).build().expect("valid settings"))
     }

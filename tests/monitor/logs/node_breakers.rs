@@ -14,7 +14,11 @@ fn log_of(phases: &[(Link, u32)]) -> Vec<String> {
     let (mut lines, _) = logged(async |rt: Sim| {
         let memory = MemoryNode::new(&rt, 1 << 20).unwrap();
         let node = FaultNode::new(&rt, memory, NodeFaults::new()).unwrap();
-        let shared = DistributedCache::builder().node("ada", node.clone()).build(&rt).unwrap();
+        let shared = DistributedCache::builder()
+            .namespace("mtaio")
+            .node("ada", node.clone())
+            .build(&rt)
+            .unwrap();
         let cache = LayeredCache::<u32, u32, _>::builder(&shared).build().unwrap();
 
         let mut keys = 0..;

@@ -16,7 +16,7 @@ const WARNING: &str = "WARN [] removals can't be replayed, so a node may serve o
                        expire namespace=\"mtaio\" node=\"ada\" ";
 
 fn cache(rt: &impl Runtime, node: impl CacheNode) -> DistributedCache<String, u32> {
-    DistributedCache::builder().node("ada", node).build(rt).unwrap()
+    DistributedCache::builder().namespace("mtaio").node("ada", node).build(rt).unwrap()
 }
 
 fn node(rt: &impl Runtime, link: Link) -> FaultNode<MemoryNode> {

@@ -46,7 +46,9 @@ pub(super) fn emitters_and_near_caches_are_shown(browser: &mut Browser) {
         let _some = orders.on(async |order: &Order| (order.0 >= 3).then_some(()).ok_or("sold out"));
 
         let node = MemoryNode::new(&rt, 1 << 20).unwrap();
-        let shared = |node| DistributedCache::<u32, u32>::builder().node("a", node).build(&rt);
+        let shared = |node| {
+            DistributedCache::<u32, u32>::builder().namespace("mtaio").node("a", node).build(&rt)
+        };
         let client = node.client();
         let remote = shared(client.clone()).unwrap();
         let users = LayeredCache::builder(&remote);

@@ -97,7 +97,8 @@ async fn run(rt: Sim) -> Seen {
 
     let node = || MemoryNode::new(&rt, 1 << 20).unwrap();
     let second = FaultNode::new(&rt, node(), NodeFaults::new()).unwrap();
-    let sessions = DistributedCache::<u32, u32>::builder().node("redis-1", node());
+    let sessions =
+        DistributedCache::<u32, u32>::builder().namespace("mtaio").node("redis-1", node());
     let sessions = sessions.node("redis-2", second.clone()).node("redis-3", node()).replication(3);
     let sessions = sessions.build(&rt).unwrap();
     let watched = sessions.clone();

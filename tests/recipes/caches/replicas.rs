@@ -26,7 +26,7 @@ fn read_after_a_lost_replay(replicas: usize, down: usize) -> Option<u32> {
         let node = |_| FaultNode::new(&rt, MemoryNode::new(&rt, 1 << 20)?, NodeFaults::new());
         let nodes: Vec<_> = (0..replicas).map(node).collect::<Result<_, _>>().unwrap();
         let process = || {
-            let builder = DistributedCache::<u32, u32>::builder();
+            let builder = DistributedCache::<u32, u32>::builder().namespace("mtaio");
             let mut builder = builder.default_ttl(60 * MINUTE);
             for (number, node) in nodes.iter().enumerate() {
                 builder = builder.node(number.to_string(), node.clone());

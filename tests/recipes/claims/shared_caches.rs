@@ -14,7 +14,9 @@ fn a_new_schema_misses_the_removals_of_the_old_one_until_it_is_cleared() {
     Sim::run(0, async |rt| {
         let node = MemoryNode::new(&rt, 1 << 20).unwrap();
         let release = |schema| {
-            let builder = DistributedCache::<u32, u32>::builder().node("one", node.clone());
+            let builder = DistributedCache::<u32, u32>::builder()
+                .namespace("mtaio")
+                .node("one", node.clone());
             builder.schema(schema).build(&rt).unwrap()
         };
         let old = release(1);
@@ -34,7 +36,11 @@ fn a_new_schema_misses_the_removals_of_the_old_one_until_it_is_cleared() {
 fn without_invalidations_the_near_cache_serves_its_values_in_an_outage() {
     Sim::run(0, async |rt| {
         let node = faulty_node(&rt);
-        let shared = DistributedCache::builder().node("one", node.clone()).build(&rt).unwrap();
+        let shared = DistributedCache::builder()
+            .namespace("mtaio")
+            .node("one", node.clone())
+            .build(&rt)
+            .unwrap();
         let cache = LayeredCache::<u32, u32>::builder(&shared);
         let cache = cache.keep_near_while_unreachable(SECOND).build().unwrap();
         let read = async |key, row| {
@@ -65,7 +71,7 @@ fn three_replicas_need_a_gap_of_two_seconds_between_restarts() {
 fn failed_reads(gap: Duration) -> u32 {
     Sim::run(0, async |rt| {
         let nodes = [(); 3].map(|()| faulty_node(&rt));
-        let mut builder = DistributedCache::<u32, u32>::builder().replication(3);
+        let mut builder = DistributedCache::<u32, u32>::builder().namespace("mtaio").replication(3);
         for (number, node) in nodes.iter().enumerate() {
             builder = builder.node(number.to_string(), node.clone());
         }

@@ -364,7 +364,9 @@ fn a_tag_that_a_fast_clock_has_invalidated_is_cached_after_another_invalidation(
     Sim::run(0, async |rt| {
         let node = MemoryNode::new(&rt, 1 << 20)?;
         let start = |clock: &Clock| {
-            let builder = DistributedCache::<u32, u32>::builder().node("one", node.client());
+            let builder = DistributedCache::<u32, u32>::builder()
+                .namespace("mtaio")
+                .node("one", node.client());
             builder.tags_of(|_, _| ["team"]).build(&clock.on(&rt))
         };
         let is_cached_by = async |shared: &DistributedCache<u32, u32>, key| {

@@ -4,8 +4,11 @@ use mtaio_threads::{NEVER, Result, Rt, check, on_threads, race};
 
 /// A cache that stores each key on all of its nodes.
 fn cache(rt: &Rt, nodes: usize) -> Result<DistributedCache<u32, u32>> {
-    let mut builder =
-        DistributedCache::builder().replication(nodes).node_timeout(NEVER).tags_of(|_, _| ["tag"]);
+    let mut builder = DistributedCache::builder()
+        .namespace("mtaio")
+        .replication(nodes)
+        .node_timeout(NEVER)
+        .tags_of(|_, _| ["tag"]);
     for node in 0..nodes {
         builder = builder.node(node.to_string(), MemoryNode::new(rt, 4_000)?);
     }
@@ -54,7 +57,7 @@ fn one_tag_invalidation_covers_values_that_were_written_concurrently() {
 fn writers_that_queue_for_a_node_all_finish_even_if_one_is_cancelled() {
     check(async |rt| {
         let node = MemoryNode::new(&rt, 4_000)?;
-        let builder = DistributedCache::<u32, u32>::builder().node("only", node);
+        let builder = DistributedCache::<u32, u32>::builder().namespace("mtaio").node("only", node);
         let cache = builder.node_calls(1).node_timeout(NEVER).build(&rt)?;
 
         race!(

@@ -4,7 +4,11 @@ use mtaio::cache::{DistributedCache, Invalidations, LayeredCache, MemoryNode};
 use mtaio_threads::{Counter, NEVER, Result, Rt, check, on_threads, race, switch};
 
 fn remote(rt: &Rt, node: MemoryNode) -> Result<DistributedCache<u32, u32>> {
-    Ok(DistributedCache::builder().node("only", node).node_timeout(NEVER).build(rt)?)
+    Ok(DistributedCache::builder()
+        .namespace("mtaio")
+        .node("only", node)
+        .node_timeout(NEVER)
+        .build(rt)?)
 }
 
 #[test]

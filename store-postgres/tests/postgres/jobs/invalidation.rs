@@ -78,7 +78,8 @@ fn instance(url: &str, schema: &Schema, node: impl CacheNode) -> Result<Arc<App>
     let pool = sqlx_pool(&format!("{url}?options=-csearch_path%3D{}", schema.name()), 1);
     let jobs = Jobs::builder(&rt, store(&rt, schema, sqlx_pool(url, 2))).register(invalidate);
 
-    let shared = DistributedCache::builder().node("cache", node).default_ttl(HOUR);
+    let shared =
+        DistributedCache::builder().namespace("mtaio").node("cache", node).default_ttl(HOUR);
     let names = LayeredCache::builder(&shared.node_timeout(PATIENCE).build(&rt)?).build()?;
     Ok(Arc::new(App { jobs: jobs.build()?, pool, names }))
 }

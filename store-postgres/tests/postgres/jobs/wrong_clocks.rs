@@ -89,7 +89,7 @@ async fn clear_removes_the_values_that_outlive_their_ttl() -> Result<()> {
     let setup = Setup::new();
     let node = PostgresNode::builder(setup.pool.clone()).schema(setup.schema.clone());
     let node = node.timeout(PATIENCE).build(&setup.rt)?;
-    let cache = DistributedCache::<u32, u32>::builder().node("postgres", node);
+    let cache = DistributedCache::<u32, u32>::builder().namespace("mtaio").node("postgres", node);
     let cache = cache.node_timeout(PATIENCE).default_ttl(ms(50)).build(&setup.rt)?;
     set_clock_ahead(&setup, DAY);
     cache.insert(&1, &7).await?;

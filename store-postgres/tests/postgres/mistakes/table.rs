@@ -7,7 +7,7 @@ use std::pin::pin;
 use anyhow::{Context, Result, ensure};
 use futures_util::future::select;
 use mtaio::RuntimeExt;
-use mtaio::cache::{DistributedCache, DistributedSettings, Json};
+use mtaio::cache::{DistributedCache, Json};
 use mtaio::time::timeout;
 use mtaio_jobs::{Job, JobExt, JobQueue};
 use mtaio_postgres::driver::Pool;
@@ -84,7 +84,7 @@ table! {
         (DRIVERS, &[Workers, Wait, SharedCache], "expected a string"),
         (DRIVERS, &[NearCache], "`schema`"),
     ];
-    caches_that_share_the_default_namespace_are_reported: DefaultNamespace => [
+    caches_that_share_a_namespace_are_reported: SharedNamespace => [
         (DRIVERS, &[SharedCache], "expected a string"),
         (DRIVERS, &[NearCache], "`schema`"),
     ];
@@ -109,7 +109,7 @@ enum Mistake {
     /// An earlier release has stored another type.
     ChangedType,
     /// A cache of another type has the same namespace.
-    DefaultNamespace,
+    SharedNamespace,
     Oversized,
 }
 
@@ -168,7 +168,7 @@ fn check(mistake: Mistake, rows: &[Row]) -> Result<()> {
 
     let server = start_server();
     let earlier = match mistake {
-        Mistake::ChangedType | Mistake::DefaultNamespace => json!({ "text": SECRET }),
+        Mistake::ChangedType | Mistake::SharedNamespace => json!({ "text": SECRET }),
         _ => json!(SECRET),
     };
     check_all(&cells, async |cell, rt, _| {
@@ -197,7 +197,7 @@ impl Mistake {
     /// Returns a name for a cell's queue, lease and namespace.
     fn name(self) -> String {
         match self {
-            Self::DefaultNamespace => DistributedSettings::default().namespace,
+            Self::SharedNamespace => "shared".to_owned(),
             _ => unique_name("cell"),
         }
     }
@@ -216,7 +216,7 @@ impl Mistake {
             Self::ReadOnly => "alter role app set default_transaction_read_only = on",
             Self::FullDisk => FILL_DISK,
             Self::ConnectionLimit => "alter role app connection limit 0",
-            Self::SharedPool | Self::ChangedType | Self::DefaultNamespace | Self::Oversized => {
+            Self::SharedPool | Self::ChangedType | Self::SharedNamespace | Self::Oversized => {
                 return Ok(());
             }
         };

@@ -125,7 +125,7 @@ pub(super) fn cache<V: Value>(
     client: &Client,
     codec: impl Codec<V>,
 ) -> Result<DistributedCache<String, V>> {
-    let cache = DistributedCache::<String, V>::builder().codec(codec);
+    let cache = DistributedCache::<String, V>::builder().namespace("mtaio").codec(codec);
     Ok(cache.node("redis", client.node.clone()).node_timeout(PATIENCE).build(&client.rt)?)
 }
 

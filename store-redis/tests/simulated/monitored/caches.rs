@@ -110,7 +110,10 @@ pub(super) async fn sessions(service: &Service) {
     let Service { rt, tally, .. } = service;
     let node = || MemoryNode::new(rt, 1 << 20).unwrap();
     let faulty = FaultNode::new(rt, node(), NodeFaults::new()).unwrap();
-    let cache = DistributedCache::<u32, u32>::builder().node("a", node()).node("b", node());
+    let cache = DistributedCache::<u32, u32>::builder()
+        .namespace("mtaio")
+        .node("a", node())
+        .node("b", node());
     let cache = cache.node("c", faulty.clone()).replication(3).build(rt).unwrap();
     service.watch("sessions", &cache, DistributedCache::clone);
 

@@ -41,6 +41,7 @@ async fn json_reads_no_other_codec_and_no_other_reads_json<R: Runtime>(rt: R) {
 type Cache = DistributedCache<String, u32>;
 
 fn over<R: Runtime>(rt: &R, node: &MemoryNode, codec: impl Codec<u32>) -> Cache {
-    let cache = DistributedCache::builder().node("node", node.clone()).codec(codec);
+    let cache =
+        DistributedCache::builder().namespace("mtaio").node("node", node.clone()).codec(codec);
     cache.build(rt).expect("valid settings")
 }

@@ -78,8 +78,10 @@ fn caches<R: Runtime>(
     node: &MemoryNode,
 ) -> (DistributedCache<String, String>, DistributedCache<String, i64>, DistributedCache<u32, Person>)
 {
-    let text = DistributedCache::builder().node("a", node.clone()).default_ttl(None);
-    let numbers = DistributedCache::builder().node("a", node.clone()).default_ttl(None);
+    let text =
+        DistributedCache::builder().namespace("mtaio").node("a", node.clone()).default_ttl(None);
+    let numbers =
+        DistributedCache::builder().namespace("mtaio").node("a", node.clone()).default_ttl(None);
     let people = DistributedCache::builder().node("a", node.clone()).default_ttl(None);
     let people = people.namespace("people").schema(3).codec(Postcard).key_codec(Postcard);
     let settings = "these are right";

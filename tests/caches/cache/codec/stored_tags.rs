@@ -42,7 +42,10 @@ const CLEAR_MARKER: &[u8] = b"\
 fn open(rt: &Sim) -> (MemoryNode, DistributedCache<u32, u32>) {
     rt.set_wall_clock(UNIX_EPOCH + NOW);
     let node = MemoryNode::new(rt, 1 << 20).unwrap();
-    let builder = DistributedCache::builder().node("a", node.clone()).default_ttl(100 * SECOND);
+    let builder = DistributedCache::builder()
+        .namespace("mtaio")
+        .node("a", node.clone())
+        .default_ttl(100 * SECOND);
     (node, builder.tags_of(|_, _| ["all"]).build(rt).unwrap())
 }
 

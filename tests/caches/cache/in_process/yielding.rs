@@ -40,7 +40,7 @@ async fn a_cache_in_the_process<R: Runtime>(rt: R) {
 async fn a_shared_cache<R: Runtime>(rt: R) {
     let node = MemoryNode::with_runtime(&rt, 1 << 20).expect("valid settings");
     ends(&rt, || node.get(b"key")).await;
-    let remote = DistributedCache::<u32, u32>::builder().node("ada", node);
+    let remote = DistributedCache::<u32, u32>::builder().namespace("mtaio").node("ada", node);
     let remote = remote.build_with_runtime(&rt).expect("valid settings");
     ends(&rt, || remote.insert(&7, &70)).await;
     ends(&rt, || remote.get(&7)).await;

@@ -91,7 +91,8 @@ async fn many_keys_take_one_request_per_node<R: Runtime>(rt: R) {
 /// A value that no node accepts is still returned, and the others are stored.
 async fn one_rejected_value_does_not_affect_the_others<R: Runtime>(rt: R) {
     let node = MemoryNode::with_runtime(&rt, 1_000).expect("valid size");
-    let remote = DistributedCache::<u32, String>::builder().node("ada", node.clone());
+    let remote =
+        DistributedCache::<u32, String>::builder().namespace("mtaio").node("ada", node.clone());
     let remote = remote.max_value_size(2_000).build_with_runtime(&rt).expect("valid settings");
     let cache = LayeredCache::builder(&remote).build().expect("valid settings");
     let value = |key: u32| "x".repeat([10, 1_500, 20, 3_000, 30][key as usize]);
@@ -178,7 +179,8 @@ async fn a_node_without_write_many_gets_a_bounded_number_of_calls<R: Runtime>(rt
     let node = MemoryNode::with_runtime(&rt, 1 << 20).expect("valid size");
     let (running, most) = (AtomicU64::new(0), AtomicU64::new(0));
     let node = Arc::new(Simple { rt: rt.clone(), node, running, most });
-    let shared = DistributedCache::<u32, u64>::builder().node("ada", Arc::clone(&node));
+    let shared =
+        DistributedCache::<u32, u64>::builder().namespace("mtaio").node("ada", Arc::clone(&node));
     let shared = shared.node_calls(8).node_timeout(ms(5_000)).build_with_runtime(&rt);
     let cache = LayeredCache::builder(&shared.expect("valid settings")).build();
     let cache = cache.expect("valid settings");

@@ -53,13 +53,14 @@ in_virtual_time!(seeds = 10; a_value_read_during_a_cancelled_write_is_not_truste
 async fn a_value_read_during_a_cancelled_write_is_not_trusted<R: Runtime>(rt: R) {
     for is_removal in [false, true] {
         let node = MemoryNode::with_runtime(&rt, 1 << 20).expect("valid settings");
-        let shared = DistributedCache::<u32, u64>::builder().node("ada", node.clone());
+        let shared =
+            DistributedCache::<u32, u64>::builder().namespace("mtaio").node("ada", node.clone());
         let shared = shared.build_with_runtime(&rt).expect("valid settings");
         shared.insert(&1, &1).await.expect("`insert` should succeed");
 
         let gates = Arc::<[Gate; 3]>::default();
         let gated = Gated { node, gates: Arc::clone(&gates) };
-        let shared = DistributedCache::<u32, u64>::builder().node("ada", gated);
+        let shared = DistributedCache::<u32, u64>::builder().namespace("mtaio").node("ada", gated);
         let shared = shared.build_with_runtime(&rt).expect("valid settings");
         let cache = LayeredCache::builder(&shared).build().expect("valid settings");
         assert_eq!(cache.get(&1).await.ok(), Some(Some(1)));

@@ -14,7 +14,8 @@ type Cache<R> = LayeredCache<u32, u64, R>;
 /// Two processes over one node, without invalidations.
 fn two<R: Runtime>(rt: &R, node: &MemoryNode<R>) -> [Cache<R>; 2] {
     [(); 2].map(|()| {
-        let remote = DistributedCache::<u32, u64>::builder().node("ada", node.client());
+        let remote =
+            DistributedCache::<u32, u64>::builder().namespace("mtaio").node("ada", node.client());
         let remote = remote.build_with_runtime(rt).expect("valid settings");
         LayeredCache::builder(&remote).build().expect("valid settings")
     })

@@ -24,7 +24,10 @@ const KEYS: u32 = 2;
 const NEVER: BreakerConfig = BreakerConfig::new().failure_rate(1.0).window(1_000).min_calls(1_000);
 
 fn remote(rt: &Sim, node: impl CacheNode) -> Remote {
-    let remote = DistributedCache::<u32, u64>::builder().node("ada", node).node_breaker(NEVER);
+    let remote = DistributedCache::<u32, u64>::builder()
+        .namespace("mtaio")
+        .node("ada", node)
+        .node_breaker(NEVER);
     remote.build_with_runtime(rt).expect("valid settings")
 }
 
@@ -145,7 +148,8 @@ fn nothing_is_stale_over_several_nodes() {
         Sim::explore(explore, |rt| async move {
             let engines = [(); 3].map(|()| MemoryNode::with_runtime(&rt, 1 << 20).unwrap());
             let process = || {
-                let mut remote = DistributedCache::<u32, u64>::builder().replication(3);
+                let mut remote =
+                    DistributedCache::<u32, u64>::builder().namespace("mtaio").replication(3);
                 let mut told = Vec::new();
                 for (engine, name) in engines.iter().zip(crate::cache::shared::NAMES) {
                     let client = engine.client();
@@ -259,7 +263,9 @@ fn concurrent_readers_all_apply_invalidations() {
         // A batch that fits in the buffer, and one that overflows it.
         for arriving in [1..2_u8, 1..4] {
             let (hook, node) = (Hook::default(), MemoryNode::with_runtime(&rt, 1 << 20));
-            let remote = DistributedCache::<u32, u64>::builder().key_codec(Hooked(hook.clone()));
+            let remote = DistributedCache::<u32, u64>::builder()
+                .namespace("mtaio")
+                .key_codec(Hooked(hook.clone()));
             let remote = remote.node("ada", node.unwrap()).build_with_runtime(&rt);
             let remote = remote.unwrap();
             let (invalidator, told) = Invalidations::channel(2).unwrap();

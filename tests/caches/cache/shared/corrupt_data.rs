@@ -11,7 +11,8 @@ use crate::cache::shared::below;
 type Cache = DistributedCache<String, String>;
 
 fn cache(rt: &Sim, node: &MemoryNode, schema: u32) -> Cache {
-    let cache = DistributedCache::builder().node("ada", node.clone()).schema(schema);
+    let cache =
+        DistributedCache::builder().namespace("mtaio").node("ada", node.clone()).schema(schema);
     cache.build(rt).expect("valid settings")
 }
 
@@ -102,6 +103,7 @@ fn a_damaged_value_is_read_from_another_node() {
     Sim::run(0, |rt| async move {
         let nodes = [0; 3].map(|_| MemoryNode::new(&rt, 1 << 20).unwrap());
         let cache = Cache::builder()
+            .namespace("mtaio")
             .node("ada", nodes[0].clone())
             .node("bob", nodes[1].clone())
             .node("eve", nodes[2].clone())
@@ -175,7 +177,10 @@ fn debug_shows_only_the_message_of_a_codecs_error() {
 
     Sim::run(0, |rt| async move {
         let node = MemoryNode::new(&rt, 1 << 20).unwrap();
-        let cache = DistributedCache::<u32, Vec<u8>>::builder().node("ada", node).codec(Lossless);
+        let cache = DistributedCache::<u32, Vec<u8>>::builder()
+            .namespace("mtaio")
+            .node("ada", node)
+            .codec(Lossless);
         let cache = cache.build(&rt).unwrap();
         cache.insert(&1, &value).await.unwrap();
         let shown = format!("{:?}", cache.get(&1).await.unwrap_err());
@@ -190,7 +195,10 @@ fn debug_shows_only_the_message_of_a_codecs_error() {
 fn codec_errors_identify_the_value() {
     Sim::run(0, |rt| async move {
         let node = MemoryNode::new(&rt, 1 << 20).unwrap();
-        let cache = DistributedCache::<u32, u32>::builder().node("ada", node).codec(Picky);
+        let cache = DistributedCache::<u32, u32>::builder()
+            .namespace("mtaio")
+            .node("ada", node)
+            .codec(Picky);
         let cache = cache.build(&rt).unwrap();
         let error = cache.insert(&1, &3).await.unwrap_err();
         let message = "can't encode a key or its value: it is odd";
@@ -207,7 +215,8 @@ fn codec_errors_identify_the_value() {
 fn oversized_values_are_not_sent() {
     Sim::run(0, |rt| async move {
         let node = MemoryNode::new(&rt, 2_000).unwrap();
-        let cache = Cache::builder().node("ada", node.clone()).max_value_size(1_000);
+        let cache =
+            Cache::builder().namespace("mtaio").node("ada", node.clone()).max_value_size(1_000);
         let cache = cache.build(&rt).unwrap();
         let key = "key".to_owned();
         let error =

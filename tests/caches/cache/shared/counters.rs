@@ -26,7 +26,10 @@ fn loads_and_failures(cache: &LayeredCache<u32, u64>) -> (u64, u64) {
 fn concurrent_readers_count_each_invalidation_once() {
     let rt = Smol::global();
     let node = MemoryNode::new(&rt, 1 << 20).unwrap();
-    let shared = DistributedCache::<u32, u64>::builder().node("cache-1", node).node_timeout(LONG);
+    let shared = DistributedCache::<u32, u64>::builder()
+        .namespace("mtaio")
+        .node("cache-1", node)
+        .node_timeout(LONG);
     let (invalidator, invalidations) = Invalidations::channel(100_000).unwrap();
     let cache = LayeredCache::builder(&shared.build(&rt).unwrap()).invalidations(invalidations);
     let cache = cache.build().unwrap();

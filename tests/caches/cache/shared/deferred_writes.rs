@@ -108,7 +108,9 @@ fn only_values_that_the_nodes_will_get_are_kept() {
         tagged.insert(&1, &10).await.unwrap_err();
 
         nodes[0].set_link(Link::Up);
-        let large = DistributedCache::<u32, Vec<u8>>::builder().node("ada", nodes[0].clone());
+        let large = DistributedCache::<u32, Vec<u8>>::builder()
+            .namespace("mtaio")
+            .node("ada", nodes[0].clone());
         let large = large.max_value_size(4 << 20).build_with_runtime(&rt).unwrap();
         let large = LayeredCache::builder(&large).keep_writes_while_unreachable(60 * SECOND);
         let large = large.build().unwrap();

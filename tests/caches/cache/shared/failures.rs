@@ -52,6 +52,7 @@ fn beside<R: Runtime>(
 ) -> DistributedCache<u32, u64, R> {
     let node = || MemoryNode::with_runtime(rt, 1 << 20).expect("valid settings");
     let cache = DistributedCache::builder()
+        .namespace("mtaio")
         .node("ada", node())
         .node("bob", Always(error))
         .node("eve", node())
@@ -89,6 +90,7 @@ async fn a_failing_node_is_bypassed<R: Runtime>(rt: R) {
 
 async fn errors_report_which_nodes_failed<R: Runtime>(rt: R) {
     let cache = DistributedCache::<u32, u64>::builder()
+        .namespace("mtaio")
         .node("ada", Always(|| NodeError::refused("wrong password")));
     let cache = cache.build_with_runtime(&rt).expect("valid settings");
     let error = cache.get(&1).await.expect_err("the call should fail");

@@ -25,7 +25,10 @@ fn a_cache_that_outlives_its_simulation_leaks_no_task() {
     let cache = Sim::run(0, |rt| async move {
         let node = MemoryNode::new(&rt, 1 << 20).unwrap();
         let invalidations = node.invalidations(100).unwrap();
-        let shared = DistributedCache::<u32, u32>::builder().node("cache-1", node).build(&rt);
+        let shared = DistributedCache::<u32, u32>::builder()
+            .namespace("mtaio")
+            .node("cache-1", node)
+            .build(&rt);
         let cache = LayeredCache::builder(&shared.unwrap())
             .invalidations(invalidations)
             .stale_on_error(Duration::from_secs(60));
@@ -55,7 +58,10 @@ fn a_slow_load_is_cached_unless_its_key_changes() {
 fn instances(rt: &Sim, node: &MemoryNode) -> [LayeredCache<u32, u32>; 2] {
     [node.client(), node.client()].map(|node| {
         let invalidations = node.invalidations(10).expect("valid settings");
-        let shared = DistributedCache::builder().node("cache-1", node).default_ttl(MINUTE);
+        let shared = DistributedCache::builder()
+            .namespace("mtaio")
+            .node("cache-1", node)
+            .default_ttl(MINUTE);
         let shared = shared.tags_of(|_, _| ["all"]).build(rt).expect("valid settings");
         let cache = LayeredCache::builder(&shared).invalidations(invalidations);
         cache.stale_on_error(10 * MINUTE).build().expect("valid settings")

@@ -21,7 +21,7 @@ fn distributed() {
     Sim::run(0, |rt| async move {
         let with = |nodes: &[&str]| {
             let node = || MemoryNode::new(&rt, 1_000).unwrap();
-            let builder = DistributedCache::<u32, u64>::builder();
+            let builder = DistributedCache::<u32, u64>::builder().namespace("mtaio");
             nodes.iter().fold(builder, |builder, name| builder.node(*name, node()))
         };
         let three = || with(&["ada", "bob", "eve"]);
@@ -51,7 +51,7 @@ fn distributed() {
         assert!(replicated().read_quorum(1).allow_stale_reads().build(&rt).is_ok());
         assert!(replicated().read_quorum(1).write_quorum(3).build(&rt).is_ok());
         let allowed = "expected 1 to 64 of ASCII letters, digits, `-`, `_` and `.`";
-        for name in ["", "a:b", "a*", "ä", &"x".repeat(65)] {
+        for name in ["a:b", "a*", "ä", &"x".repeat(65)] {
             check(three().namespace(name), &format!("invalid `namespace`: {name:?}, {allowed}"));
         }
         let allowed = "expected more than zero and at most 100 years";
@@ -72,7 +72,7 @@ fn distributed() {
 fn layered() {
     Sim::run(0, |rt| async move {
         let node = MemoryNode::new(&rt, 1_000).unwrap();
-        let remote = DistributedCache::builder().node("ada", node).build(&rt);
+        let remote = DistributedCache::builder().namespace("mtaio").node("ada", node).build(&rt);
         let remote: DistributedCache<u32, u64> = remote.unwrap();
         let builder = || LayeredCache::builder(&remote);
         let allowed = "expected more than zero and at most 100 years";

@@ -140,7 +140,8 @@ fn large_nodes(rt: &Sim) -> [Node<Sim>; 2] {
 }
 
 fn texts(rt: &Sim, nodes: &[Node<Sim>]) -> DistributedCache<String, String> {
-    let mut builder = DistributedCache::<String, String>::builder().default_ttl(HOUR);
+    let mut builder =
+        DistributedCache::<String, String>::builder().namespace("mtaio").default_ttl(HOUR);
     for (node, name) in nodes.iter().zip(NAMES) {
         builder = builder.node(name, node.clone());
     }

@@ -78,6 +78,7 @@ pub fn over<R: Runtime>(
     let breaker =
         BreakerConfig::new().window(20).min_calls(5).open_for(Duration::from_secs(5)).probes(1);
     let builder = DistributedCache::<u32, u64>::builder()
+        .namespace("mtaio")
         .replication(replication)
         .node_timeout(if mtaio_test::is_real_time() {
             mtaio_test::LONG
@@ -90,6 +91,8 @@ pub fn over<R: Runtime>(
 
 /// A cache that uses only one of the nodes.
 pub fn alone<R: Runtime>(rt: &R, nodes: &[Node<R>], node: usize) -> DistributedCache<u32, u64, R> {
-    let cache = DistributedCache::<u32, u64>::builder().node(NAMES[node], nodes[node].clone());
+    let cache = DistributedCache::<u32, u64>::builder()
+        .namespace("mtaio")
+        .node(NAMES[node], nodes[node].clone());
     cache.build_with_runtime(rt).expect("valid settings")
 }

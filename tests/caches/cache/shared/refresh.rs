@@ -18,7 +18,10 @@ async fn instances(rt: &Sim) -> [Cache; 2] {
     let node = MemoryNode::new(rt, 1 << 20).expect("valid settings");
     let caches = [node.client(), node].map(|node| {
         let invalidations = node.invalidations(100).expect("valid settings");
-        let shared = DistributedCache::builder().node("cache-1", node).default_ttl(ms(100_000));
+        let shared = DistributedCache::builder()
+            .namespace("mtaio")
+            .node("cache-1", node)
+            .default_ttl(ms(100_000));
         let shared = shared.tags_of(|_, _| ["all"]).build(rt).expect("valid settings");
         let cache = LayeredCache::builder(&shared).invalidations(invalidations).absent_ttl(None);
         cache.refresh_ahead(0.5).stale_while_revalidate(ms(10_000)).build().expect("valid settings")

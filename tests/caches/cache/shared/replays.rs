@@ -26,8 +26,10 @@ pub const REPLAY: Duration = Duration::from_secs(5);
 
 /// A cache with the guide's TTL, in which only key 1 has a tag.
 pub fn builder<N: CacheNode + Clone>(nodes: &[N]) -> DistributedCacheBuilder<u32, u64> {
-    let builder =
-        DistributedCache::<u32, u64>::builder().replication(nodes.len()).default_ttl(HOUR);
+    let builder = DistributedCache::<u32, u64>::builder()
+        .namespace("mtaio")
+        .replication(nodes.len())
+        .default_ttl(HOUR);
     let builder = builder.tags_of(|key, _| (*key == 1).then_some("one"));
     nodes.iter().zip(NAMES).fold(builder, |builder, (node, name)| builder.node(name, node.clone()))
 }
@@ -298,8 +300,12 @@ fn dropping_the_cache_ends_a_replay_that_is_waiting_for_a_reply() {
 fn an_overflow_keeps_earlier_removals_and_clears_nothing() {
     Sim::run(0, |rt| async move {
         let [node, ..] = three(&rt, ms(0));
-        let build =
-            || DistributedCache::<String, u64>::builder().node("ada", node.clone()).build(&rt);
+        let build = || {
+            DistributedCache::<String, u64>::builder()
+                .namespace("mtaio")
+                .node("ada", node.clone())
+                .build(&rt)
+        };
         let [remover, reader] = [build().unwrap(), build().unwrap()];
         let keys = ["removed", "session"].map(str::to_owned);
         remover.insert_many(keys.iter().map(|key| (key, &7))).await.unwrap();

@@ -10,7 +10,7 @@ type Layered = LayeredCache<u32, u64, Sim>;
 fn instance(rt: &Sim, engine: &MemoryNode<Sim>, is_notified: bool) -> Layered {
     let node = engine.client();
     let invalidations = node.invalidations(100).expect("valid capacity");
-    let remote = DistributedCache::<u32, u64>::builder().node("ada", node);
+    let remote = DistributedCache::<u32, u64>::builder().namespace("mtaio").node("ada", node);
     let remote = remote.build_with_runtime(rt).expect("valid settings");
 
     let mut builder = LayeredCache::builder(&remote);

@@ -93,7 +93,8 @@ async fn an_extended_generation_does_not_outlive_a_missed_invalidation<R: Runtim
 
 async fn a_node_without_atomic_writes_gets_no_extension<R: Runtime>(rt: R) {
     let [node, ..] = three(&rt, ms(0));
-    let cache = tagged(&rt, DistributedCache::builder().node("basic", Basic(node)));
+    let cache =
+        tagged(&rt, DistributedCache::builder().namespace("mtaio").node("basic", Basic(node)));
     cache.insert(&1, &7).await.expect("`insert` should succeed");
     cache.insert_with_ttl(&2, &7, DAY).await.expect("`insert_with_ttl` should succeed");
     assert_eq!(cache.stats().writes, 3, "expected two values and one generation");

@@ -28,7 +28,7 @@ fn tag(value: u64) -> String {
 fn process<R: Runtime>(rt: &R, node: &MemoryNode<R>) -> LayeredCache<u32, u64, R> {
     let client = node.client();
     let told = client.invalidations(100).expect("valid settings");
-    let shared = DistributedCache::<u32, u64>::builder().node("ada", client);
+    let shared = DistributedCache::<u32, u64>::builder().namespace("mtaio").node("ada", client);
     let shared = shared.tags_of(|_, value| [tag(*value)]).build_with_runtime(rt);
     let builder = LayeredCache::builder(&shared.expect("valid settings"));
     builder.invalidations(told).build().expect("valid settings")
@@ -129,7 +129,8 @@ async fn a_value_with_tags_is_marked<R: Runtime>(rt: R) {
     let bytes = node.get(b"mtaio:v1:7").await.ok().flatten().expect("the key should exist");
     assert_eq!(bytes[..4], *b"mt\x01\x40");
     // A cache without tags reads it, and one with tags reads values without.
-    let plain = DistributedCache::<u32, u64>::builder().node("ada", node.clone());
+    let plain =
+        DistributedCache::<u32, u64>::builder().namespace("mtaio").node("ada", node.clone());
     let plain = plain.build_with_runtime(&rt).expect("valid settings");
     assert_eq!(plain.get(&7).await.ok(), Some(Some(7)));
     plain.insert(&7, &70).await.expect("`insert` should succeed");

@@ -25,7 +25,7 @@ fn tenant(key: &u32) -> [String; 1] {
 }
 
 fn by_key() -> Builder {
-    DistributedCache::builder().tags_of_key(tenant)
+    DistributedCache::builder().namespace("mtaio").tags_of_key(tenant)
 }
 
 /// Two processes that cache a `None` for 5 s, and then serve it for an hour while they reload it.
@@ -68,8 +68,9 @@ fn invalidating_a_tag_reveals_its_new_rows_in_all_processes() {
 #[test]
 fn the_tags_of_values_leave_a_cached_none() {
     Sim::run(0, async |rt| {
-        let [cache, _] =
-            processes(&rt, || DistributedCache::builder().tags_of(|key, _| tenant(key)));
+        let [cache, _] = processes(&rt, || {
+            DistributedCache::builder().namespace("mtaio").tags_of(|key, _| tenant(key))
+        });
         assert_eq!(read(&cache, 10, None).await, None);
         cache.invalidate_tag("tenant:1").await.unwrap();
         assert_eq!(read(&cache, 10, Some(7)).await, None);

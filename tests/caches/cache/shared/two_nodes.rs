@@ -132,7 +132,7 @@ fn a_node_that_comes_back_empty_is_filled() {
 fn a_node_that_missed_too_much_is_emptied() {
     Sim::run(0, |rt| async move {
         let nodes = three(&rt, ms(0));
-        let builder = DistributedCache::<u32, Vec<u8>>::builder();
+        let builder = DistributedCache::<u32, Vec<u8>>::builder().namespace("mtaio");
         let builder = builder.node("ada", nodes[0].clone()).node("bob", nodes[1].clone());
         let cache = builder.high_availability().build_with_runtime(&rt).unwrap();
         cache.insert(&0, &vec![1]).await.unwrap();
@@ -144,13 +144,15 @@ fn a_node_that_missed_too_much_is_emptied() {
         }
         nodes[0].set_link(Link::Up);
         rt.sleep(BACK).await;
-        let first = DistributedCache::<u32, Vec<u8>>::builder().node("ada", nodes[0].clone());
+        let first = DistributedCache::<u32, Vec<u8>>::builder()
+            .namespace("mtaio")
+            .node("ada", nodes[0].clone());
         let first = first.build_with_runtime(&rt).unwrap().get(&0).await;
         assert_ne!(first.ok(), Some(Some(vec![1])), "the old value should be replaced");
     });
 }
 
-/// The key of `at` in a cache without a namespace.
+/// The key of `at` in the namespace `mtaio`.
 fn name(at: u32) -> Vec<u8> {
     format!("mtaio:v1:{at}").into_bytes()
 }
@@ -221,7 +223,7 @@ impl<R: Runtime> CacheNode for Large<R> {
 fn a_large_node_is_emptied_once() {
     Sim::run(0, |rt| async move {
         let nodes = three(&rt, ms(0));
-        let cache = DistributedCache::<u32, u64>::builder().high_availability();
+        let cache = DistributedCache::<u32, u64>::builder().namespace("mtaio").high_availability();
         let cache = cache.node("ada", Large(nodes[0].clone(), rt.clone()));
         let cache = cache.node("bob", nodes[1].clone()).build_with_runtime(&rt);
         let cache = cache.unwrap();

@@ -222,7 +222,11 @@ fn an_overflow_of_removals_fails_it_unless_the_node_is_cleared_instead() {
     for is_cleared in [false, true] {
         Sim::run(0, |rt| async move {
             let nodes = three(&rt, ms(0));
-            let first = || DistributedCache::<String, u64>::builder().node("ada", nodes[0].clone());
+            let first = || {
+                DistributedCache::<String, u64>::builder()
+                    .namespace("mtaio")
+                    .node("ada", nodes[0].clone())
+            };
             let remover = match is_cleared {
                 true => first().node("bob", nodes[1].clone()).high_availability(),
                 false => first(),

@@ -50,7 +50,8 @@ struct Caches {
 impl Caches {
     fn new(rt: &Sim) -> Self {
         let node = MemoryNode::new(rt, 1 << 20).unwrap();
-        let shared = DistributedCache::builder().node("a", node).build(rt).unwrap();
+        let shared =
+            DistributedCache::builder().namespace("mtaio").node("a", node).build(rt).unwrap();
         let layered = LayeredCache::builder(&shared).build().unwrap();
         Self { local: TtlCache::new(rt, 16).unwrap(), layered }
     }

@@ -158,7 +158,8 @@ fn instance(
     layout: Layout,
     follows_guide: bool,
 ) -> LayeredCache<u32, u64> {
-    let mut shared = DistributedCache::<u32, u64>::builder().tags_of(|key, _| [tag_of(*key)]);
+    let mut shared =
+        DistributedCache::<u32, u64>::builder().namespace("mtaio").tags_of(|key, _| [tag_of(*key)]);
     let mut sources = Vec::new();
     for node in 0..layout.nodes() {
         let (client, invalidations) = cluster.connect(number, node);

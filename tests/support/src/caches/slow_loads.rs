@@ -46,7 +46,8 @@ pub async fn check<N: CacheNode>(rt: &Sim, connect: impl Fn() -> (N, Option<Inva
     let mut is_reported = false;
     let [a, b] = [(); 2].map(|()| {
         let (node, invalidations) = connect();
-        let shared = DistributedCache::builder().node("cache-1", node).default_ttl(TTL);
+        let shared =
+            DistributedCache::builder().namespace("mtaio").node("cache-1", node).default_ttl(TTL);
         let shared = shared.tags_of(|_, _| ["all"]).build(rt).expect("valid settings");
         let mut cache = LayeredCache::builder(&shared).refresh_ahead(0.5);
         if let Some(invalidations) = invalidations {
