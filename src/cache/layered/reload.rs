@@ -28,7 +28,7 @@ impl<K: Hash + Eq, V, R: Runtime> LayeredCache<K, V, R> {
     pub(crate) fn check(&self, settings: &LayeredSettings) -> Result<(), ConfigError> {
         let times = |of: LayeredSettings| {
             [
-                ("local_ttl", Some(of.local_ttl)),
+                ("local_ttl", Some(of.near_ttl())),
                 ("absent_ttl", of.absent_ttl),
                 ("stale_on_error", of.stale_on_error),
                 ("keep_near_while_unreachable", of.keep_near_while_unreachable),

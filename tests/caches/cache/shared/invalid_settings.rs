@@ -118,11 +118,28 @@ fn nodes() {
 
 #[test]
 fn a_cache_requires_a_namespace() {
-    mtaio_sim::Sim::run(0, async |rt| {
-        let node = mtaio::cache::MemoryNode::new(&rt, 1 << 20).expect("valid settings");
+    Sim::run(0, async |rt| {
+        let node = MemoryNode::new(&rt, 1 << 20).expect("valid settings");
         let unnamed = DistributedCache::<u32, u64>::builder().node("ada", node).build(&rt);
         let error = unnamed.expect_err("a namespace should be required");
         assert_eq!(error.field(), "namespace");
         assert!(error.to_string().contains(r#"`namespace("mtaio")` opens"#), "{error}");
+    });
+}
+
+#[test]
+fn a_near_cache_requires_invalidations_or_a_ttl() {
+    Sim::run(0, async |rt| {
+        let node = MemoryNode::new(&rt, 1 << 20).expect("valid settings");
+        let changes = node.invalidations(10).expect("valid settings");
+        let shared = DistributedCache::<u32, u64>::builder().namespace("users").node("ada", node);
+        let shared = shared.build(&rt).expect("valid settings");
+        let unbounded = || LayeredCache::builder(&shared);
+
+        let error = unbounded().build().expect_err("one of the two should be required");
+        assert_eq!(error.field(), "local_ttl");
+        assert!(error.to_string().contains("`invalidations`"), "{error}");
+        assert!(unbounded().invalidations(changes).build().is_ok());
+        assert!(unbounded().local_ttl(Duration::from_secs(1)).build().is_ok());
     });
 }
