@@ -97,7 +97,7 @@ fn caches() {
             .namespace("mtaio")
             .node("one", node)
             .build(&rt);
-        let near = LayeredCache::builder(&shared.unwrap()).build().unwrap();
+        let near = LayeredCache::builder(&shared.unwrap()).local_ttl(ms(60_000)).build().unwrap();
         spawn_each! { rt;
             [cache] cache.get_or_load(&"a", async || echo("ada").await).await.unwrap();
             [cache] cache.get_or_load_many(&["b"], pairs).await.unwrap()[0].unwrap();

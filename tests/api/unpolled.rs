@@ -173,7 +173,8 @@ async fn caches(rt: DynRuntime) {
         let builder = DistributedCache::<u32, u32>::builder().namespace("mtaio").node("node", node);
         builder.tags_of(|_, _| ["all"]).node_timeout(2 * LONG).build(rt).unwrap()
     };
-    let layered = async || LayeredCache::builder(&shared().await).build().unwrap();
+    let layered =
+        async || LayeredCache::builder(&shared().await).local_ttl(ms(60_000)).build().unwrap();
 
     let last_key = Cell::new(0);
     let new_key = || last_key.replace(last_key.get() + 1);

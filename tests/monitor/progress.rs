@@ -177,7 +177,7 @@ fn a_layered_cache_has_the_age_of_its_loads_too() {
         let remote = DistributedCache::<u32, u32>::builder().namespace("mtaio");
         let remote =
             remote.node("main", MemoryNode::new(&rt, 1 << 20).unwrap()).build(&rt).unwrap();
-        let cache = LayeredCache::builder(&remote).build().unwrap();
+        let cache = LayeredCache::builder(&remote).local_ttl(MINUTE).build().unwrap();
 
         let loading = cache.clone();
         let _caller = rt.spawn(async move {

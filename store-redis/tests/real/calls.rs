@@ -72,7 +72,10 @@ async fn entries_of_earlier_releases(on: On) {
     let users = users.node("cache-1", node.clone()).build(&on.rt).expect("valid settings");
     assert_eq!(users.get(&7).await.expect("`get` should succeed").as_deref(), Some("Ada"));
     assert_eq!(users.get(&8).await.expect("`get` should succeed"), None);
-    let users = LayeredCache::builder(&users).build().expect("valid settings");
+    let users = LayeredCache::builder(&users)
+        .local_ttl(Duration::from_secs(60))
+        .build()
+        .expect("valid settings");
     let load = async || Err(std::io::Error::other("it is known that there is no value"));
     assert_eq!(users.get_or_load(&9, load).await.expect("the load should succeed"), None);
 

@@ -50,7 +50,7 @@ async fn use_all(rt: &Host, search: &Search, node: &RedisNode) -> anyhow::Result
 
     let shared = DistributedCache::<String, String>::builder().namespace("mtaio").codec(Json);
     let shared = shared.node("redis", node.clone()).build(rt)?;
-    let layered = LayeredCache::builder(&shared).build()?;
+    let layered = LayeredCache::builder(&shared).local_ttl(ms(60_000)).build()?;
     let lease = Lease::builder(node, "leader").build(rt)?;
     let once = Once::builder(node, "reports").build(rt)?;
     let rate = SharedRateLimiter::builder(node, "calls", Rate::per_second(10)?, 10).build(rt)?;

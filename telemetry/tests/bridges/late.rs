@@ -124,7 +124,10 @@ fn metrics_of_new_components(rt: &Sim) -> BTreeSet<String> {
     registry.watch_itself("registry").unwrap();
     registry.watch_runtime("runtime", rt).unwrap();
     registry.watch_policy("policy", &policy).unwrap();
-    watch(&registry, LayeredCache::builder(&shared.build(rt).unwrap()).build().unwrap());
+    watch(
+        &registry,
+        LayeredCache::builder(&shared.build(rt).unwrap()).local_ttl(MINUTE).build().unwrap(),
+    );
     watch(&registry, RateLimiter::new(rt, rate, 1).unwrap().stats());
     watch(&registry, WindowLimiter::new(rt, Window::Fixed(MINUTE), 1).unwrap().stats());
     watch(&registry, KeyedRateLimiter::<u32>::new(rt, rate, 1).unwrap().stats());

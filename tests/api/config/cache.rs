@@ -306,7 +306,7 @@ fn quorums(rt: &Sim, table: &mut Table) {
 
 fn layered(rt: &Sim, table: &mut Table) {
     let remote = shared(rt, &["ada"]).build(rt).unwrap();
-    let near = || LayeredCache::builder(&remote);
+    let near = || LayeredCache::builder(&remote).local_ttl(Duration::from_secs(60));
     let built = |builder: LayeredCacheBuilder<u32, u64>| builder.build();
     table.each("cache::LayeredCacheBuilder::local_capacity", "local_capacity", [0], SOME, |n| {
         built(near().local_capacity(n))
@@ -317,6 +317,13 @@ fn layered(rt: &Sim, table: &mut Table) {
     table.each("cache::LayeredCacheBuilder::build", "local_capacity", [0], SOME, |n| {
         built(near().local_capacity(n))
     });
+    table.refused(
+        "cache::LayeredCacheBuilder::build",
+        "local_ttl",
+        "not set",
+        "how long other instances may serve a removed value, or `invalidations`",
+        LayeredCache::builder(&remote).build(),
+    );
     table.period("cache::LayeredCacheBuilder::local_ttl", "local_ttl", |d| {
         built(near().local_ttl(d))
     });

@@ -63,7 +63,7 @@ fn layered(rt: &impl Runtime) -> LayeredCache<u32, u32> {
         .default_ttl(MINUTE)
         .build(rt)
         .unwrap();
-    LayeredCache::builder(&shared).refresh_ahead(0.5).build().unwrap()
+    LayeredCache::builder(&shared).local_ttl(MINUTE).refresh_ahead(0.5).build().unwrap()
 }
 
 async fn layered_get_or_load(rt: Tokio) {

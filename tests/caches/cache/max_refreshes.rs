@@ -33,7 +33,8 @@ impl Cache {
             .namespace("mtaio")
             .node("a", node)
             .default_ttl(ms(1_000_000_000));
-        let cache = LayeredCache::builder(&shared.build(rt).expect("valid settings"));
+        let cache =
+            LayeredCache::builder(&shared.build(rt).expect("valid settings")).local_ttl(ms(60_000));
         Self::Layered(cache.refresh_ahead(1e-8).max_refreshes(max).build().expect("valid settings"))
     }
 

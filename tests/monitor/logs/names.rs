@@ -226,7 +226,10 @@ fn a_layered_cache_logs_its_namespace() {
     let (lines, _) = logged(async |rt: Sim| {
         let node = MemoryNode::new(&rt, 1 << 20).unwrap();
         let shared = DistributedCache::<u32, u32>::builder().namespace("users").node("a", node);
-        let cache = LayeredCache::builder(&shared.build(&rt).unwrap()).build().unwrap();
+        let cache = LayeredCache::builder(&shared.build(&rt).unwrap())
+            .local_ttl(Duration::from_secs(60))
+            .build()
+            .unwrap();
         let load = async || {
             rt.sleep(SECOND).await;
             Err(1_u8)

@@ -19,7 +19,8 @@ fn log_of(phases: &[(Link, u32)]) -> Vec<String> {
             .node("ada", node.clone())
             .build(&rt)
             .unwrap();
-        let cache = LayeredCache::<u32, u32, _>::builder(&shared).build().unwrap();
+        let cache =
+            LayeredCache::<u32, u32, _>::builder(&shared).local_ttl(ms(60_000)).build().unwrap();
 
         let mut keys = 0..;
         for &(link, seconds) in phases {

@@ -371,7 +371,7 @@ fn a_tag_that_a_fast_clock_has_invalidated_is_cached_after_another_invalidation(
         };
         let is_cached_by = async |shared: &DistributedCache<u32, u32>, key| {
             rt.sleep(SECOND).await;
-            let cache = LayeredCache::builder(shared).build()?;
+            let cache = LayeredCache::builder(shared).local_ttl(MINUTE).build()?;
             cache.get_or_load(&key, async || std::io::Result::Ok(Some(1))).await?;
             shared.settled().await;
             anyhow::Ok(shared.get(&key).await?.is_some())

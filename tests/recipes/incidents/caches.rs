@@ -86,7 +86,8 @@ pub(super) fn layered(service: &Service, faults: NodeFaults, fault: Fault) -> Re
     let node = FaultNode::new(rt, MemoryNode::new(rt, 1 << 20)?, NodeFaults::new())?;
     let shared = DistributedCache::<u32, String>::builder().node("cache-1", node.clone());
     let shared = shared.namespace("users").default_ttl(MINUTE).build(rt)?;
-    let users = LayeredCache::builder(&shared).stale_on_error(STALE_FOR).build()?;
+    let users =
+        LayeredCache::builder(&shared).local_ttl(MINUTE).stale_on_error(STALE_FOR).build()?;
     let watched = users.clone();
     service.registry.watch("users", move || watched.clone())?;
 

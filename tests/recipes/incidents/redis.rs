@@ -75,7 +75,7 @@ fn users(service: &Service, redis: &Redis) -> Result<LayeredCache<u32, u32>> {
     let shared = DistributedCache::<u32, u32>::builder().node("cache-1", node);
     // A removal is kept only until the value would have expired.
     let shared = shared.namespace("users").default_ttl(60 * MINUTE).build(&host)?;
-    let users = LayeredCache::builder(&shared).build()?;
+    let users = LayeredCache::builder(&shared).local_ttl(MINUTE).build()?;
     let watched = users.clone();
     service.registry.watch("users", move || watched.clone())?;
 

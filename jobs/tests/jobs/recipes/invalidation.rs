@@ -31,7 +31,8 @@ fn open(rt: &Sim, node: &FaultNode<MemoryNode>, divisor: u32) -> Result<Arc<App>
         .namespace("mtaio")
         .node("cache", node.clone())
         .default_ttl(HOUR);
-    let names = LayeredCache::builder(&shared.build(rt)?).build()?;
+    let names =
+        LayeredCache::builder(&shared.build(rt)?).local_ttl(Duration::from_secs(60)).build()?;
     Ok(Arc::new(App { jobs: jobs.register(invalidate).build()?, names }))
 }
 

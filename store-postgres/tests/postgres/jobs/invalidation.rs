@@ -1,6 +1,7 @@
 //! The guide's recipe for a cache invalidation that survives the writer's crash.
 
 use std::process::Command;
+use std::time::Duration;
 use std::{env, io, thread};
 
 use mtaio::cache::{CacheNode, DistributedCache, FaultNode, NodeFaults};
@@ -80,7 +81,9 @@ fn instance(url: &str, schema: &Schema, node: impl CacheNode) -> Result<Arc<App>
 
     let shared =
         DistributedCache::builder().namespace("mtaio").node("cache", node).default_ttl(HOUR);
-    let names = LayeredCache::builder(&shared.node_timeout(PATIENCE).build(&rt)?).build()?;
+    let names = LayeredCache::builder(&shared.node_timeout(PATIENCE).build(&rt)?)
+        .local_ttl(Duration::from_secs(60))
+        .build()?;
     Ok(Arc::new(App { jobs: jobs.build()?, pool, names }))
 }
 

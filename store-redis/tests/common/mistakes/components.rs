@@ -131,7 +131,7 @@ pub(super) fn cache<V: Value>(
 
 /// Reads through a near cache, from an origin that has `value`.
 pub(super) async fn load<V: Value>(shared: &DistributedCache<String, V>, value: V) -> Result<()> {
-    let cache = LayeredCache::builder(shared).build()?;
+    let cache = LayeredCache::builder(shared).local_ttl(ms(60_000)).build()?;
     cache.get_or_load(&KEY.to_owned(), async || anyhow::Ok(Some(value))).await.flatten_err()?;
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! Programs with a mistake of their own, on a server that is fine.
 
 use std::fs;
+use std::time::Duration;
 
 use anyhow::Result;
 use mtaio::cache::{Codec, Json, LayeredCache, Plain, Postcard};
@@ -151,7 +152,9 @@ fn reload(component: &dyn Reload, section: &str, new: &Settings) -> Result<()> {
 }
 
 pub(super) async fn reload_a_cache_ttl(client: &Client) -> Result<()> {
-    let cache = LayeredCache::builder(&cache::<Order>(client, Json)?).build()?;
+    let cache = LayeredCache::builder(&cache::<Order>(client, Json)?)
+        .local_ttl(Duration::from_secs(60))
+        .build()?;
     reload(&cache, "layered_caches", &json!({ "local_ttl": "5s" }))
 }
 

@@ -105,7 +105,10 @@ async fn data_from_earlier_releases_is_readable<R: Runtime>(rt: R) {
         assert_eq!(everybody.get(&key).await.expect("`get` should succeed"), Some(person));
     }
     assert_eq!((read("absent").await, read("removed").await), (None, None));
-    let layered = LayeredCache::builder(&text).build().expect("valid settings");
+    let layered = LayeredCache::builder(&text)
+        .local_ttl(Duration::from_secs(60))
+        .build()
+        .expect("valid settings");
     let load = async || -> Result<Option<String>, String> { Err("nobody has to load it".into()) };
     assert_eq!(layered.get_or_load(&"absent".to_owned(), load).await.ok(), Some(None));
 }

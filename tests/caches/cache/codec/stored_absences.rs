@@ -43,7 +43,13 @@ async fn open(rt: &Sim) -> (MemoryNode, LayeredCache<String, u32>) {
         .node("a", node.clone())
         .namespace("rows")
         .tags_of_key(|key| key.split_once('/').map(|(tenant, _)| tenant.to_owned()));
-    (node, LayeredCache::builder(&shared.build(rt).unwrap()).build().unwrap())
+    (
+        node,
+        LayeredCache::builder(&shared.build(rt).unwrap())
+            .local_ttl(Duration::from_secs(60))
+            .build()
+            .unwrap(),
+    )
 }
 
 #[test]

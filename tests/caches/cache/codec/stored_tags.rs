@@ -78,7 +78,11 @@ fn a_generation_is_extended_with_the_same_bytes() {
 fn a_refresh_claim_is_honored_and_written_under_the_same_key() {
     Sim::run(0, |rt| async move {
         let (node, shared) = open(&rt);
-        let cache = LayeredCache::builder(&shared).refresh_ahead(0.1).build().unwrap();
+        let cache = LayeredCache::builder(&shared)
+            .local_ttl(Duration::from_secs(60))
+            .refresh_ahead(0.1)
+            .build()
+            .unwrap();
         cache.insert(&1, &7).await.unwrap();
         let read = async || {
             let clock = rt.clone();

@@ -45,7 +45,10 @@ async fn a_shared_cache<R: Runtime>(rt: R) {
     ends(&rt, || remote.insert(&7, &70)).await;
     ends(&rt, || remote.get(&7)).await;
     ends(&rt, || remote.settled()).await;
-    let cache = LayeredCache::builder(&remote).build().expect("valid settings");
+    let cache = LayeredCache::builder(&remote)
+        .local_ttl(Duration::from_secs(60))
+        .build()
+        .expect("valid settings");
     ends(&rt, || cache.get(&7)).await;
     ends(&rt, || cache.get_or_load(&7, async || Ok::<_, Infallible>(None))).await;
 

@@ -33,7 +33,10 @@ async fn many_keys_wait_for_their_turn<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(2));
     let remote = over(&nodes, 1).node_calls(10).node_timeout(ms(5_000));
     let remote = remote.build_with_runtime(&rt).expect("valid settings");
-    let cache = LayeredCache::builder(&remote).build().expect("valid settings");
+    let cache = LayeredCache::builder(&remote)
+        .local_ttl(Duration::from_secs(60))
+        .build()
+        .expect("valid settings");
     let keys: Vec<u32> = (0..500).collect();
     let values: Vec<u64> = (0..500).collect();
     remote.insert_many(keys.iter().zip(&values)).await.expect("`insert_many` should succeed");
@@ -53,7 +56,10 @@ async fn many_keys_take_one_request_per_node<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(2));
     // More than the keys of each node, and fewer than all keys.
     let remote = over(&nodes, 1).node_calls(60).build_with_runtime(&rt).expect("valid settings");
-    let cache = LayeredCache::builder(&remote).build().expect("valid settings");
+    let cache = LayeredCache::builder(&remote)
+        .local_ttl(Duration::from_secs(60))
+        .build()
+        .expect("valid settings");
     let (asked, began) = (AtomicU64::new(0), AtomicU64::new(0));
     // Every third key has no value.
     let load = async |keys: Vec<u32>| {
@@ -72,7 +78,10 @@ async fn many_keys_take_one_request_per_node<R: Runtime>(rt: R) {
     // Both values and absences are cached in the process and in the nodes.
     assert_eq!(cache.get_or_load_many(&keys, &load).await.ok(), Some(values(&keys)));
     assert_eq!(calls(&nodes), [2; 3]);
-    let other = LayeredCache::builder(&remote).build().expect("valid settings");
+    let other = LayeredCache::builder(&remote)
+        .local_ttl(Duration::from_secs(60))
+        .build()
+        .expect("valid settings");
     let again = [&keys[..], &keys[..]].concat();
     assert_eq!(other.get_or_load_many(&again, &load).await.ok(), Some(values(&again)));
     assert_eq!((calls(&nodes), asked.load(Ordering::SeqCst)), (vec![3; 3], 100));
@@ -94,7 +103,10 @@ async fn one_rejected_value_does_not_affect_the_others<R: Runtime>(rt: R) {
     let remote =
         DistributedCache::<u32, String>::builder().namespace("mtaio").node("ada", node.clone());
     let remote = remote.max_value_size(2_000).build_with_runtime(&rt).expect("valid settings");
-    let cache = LayeredCache::builder(&remote).build().expect("valid settings");
+    let cache = LayeredCache::builder(&remote)
+        .local_ttl(Duration::from_secs(60))
+        .build()
+        .expect("valid settings");
     let value = |key: u32| "x".repeat([10, 1_500, 20, 3_000, 30][key as usize]);
     let load = async |keys: Vec<u32>| Ok::<_, ()>(keys.into_iter().map(|key| (key, value(key))));
     let keys: Vec<u32> = (0..5).collect();
@@ -107,7 +119,10 @@ async fn one_rejected_value_does_not_affect_the_others<R: Runtime>(rt: R) {
 async fn loads_in_flight_are_joined<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(1));
     let remote = over(&nodes, 1).build_with_runtime(&rt).expect("valid settings");
-    let cache = LayeredCache::builder(&remote).build().expect("valid settings");
+    let cache = LayeredCache::builder(&remote)
+        .local_ttl(Duration::from_secs(60))
+        .build()
+        .expect("valid settings");
     let asked = Arc::new(AtomicU64::new(0));
     let callers = [0..60_u32, 40..100, 20..80].map(|keys| {
         let (clock, cache, asked) = (rt.clone(), cache.clone(), Arc::clone(&asked));
@@ -182,7 +197,9 @@ async fn a_node_without_write_many_gets_a_bounded_number_of_calls<R: Runtime>(rt
     let shared =
         DistributedCache::<u32, u64>::builder().namespace("mtaio").node("ada", Arc::clone(&node));
     let shared = shared.node_calls(8).node_timeout(ms(5_000)).build_with_runtime(&rt);
-    let cache = LayeredCache::builder(&shared.expect("valid settings")).build();
+    let cache = LayeredCache::builder(&shared.expect("valid settings"))
+        .local_ttl(Duration::from_secs(60))
+        .build();
     let cache = cache.expect("valid settings");
     let load = async |keys: Vec<u32>| Ok::<_, ()>(keys.into_iter().map(|key| (key, 7)));
     let callers = (0..4).map(async |caller: u32| {
@@ -197,7 +214,10 @@ async fn a_node_without_write_many_gets_a_bounded_number_of_calls<R: Runtime>(rt
 async fn without_nodes_the_origin_is_asked_once<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(0));
     let remote = over(&nodes, 1).build_with_runtime(&rt).expect("valid settings");
-    let cache = LayeredCache::builder(&remote).build().expect("valid settings");
+    let cache = LayeredCache::builder(&remote)
+        .local_ttl(Duration::from_secs(60))
+        .build()
+        .expect("valid settings");
     nodes.iter().for_each(|node| node.set_link(Link::Down));
     for _ in 0..2 {
         let loads = AtomicU64::new(0);
@@ -215,7 +235,10 @@ async fn more_keys_than_calls_take_several_writes<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(2));
     let remote = over(&nodes[..1], 1).node_calls(10).node_timeout(ms(5_000));
     let remote = remote.build_with_runtime(&rt).expect("valid settings");
-    let cache = LayeredCache::builder(&remote).build().expect("valid settings");
+    let cache = LayeredCache::builder(&remote)
+        .local_ttl(Duration::from_secs(60))
+        .build()
+        .expect("valid settings");
     let loads = AtomicU64::new(0);
     // Every third key has no value.
     let load = async |keys: Vec<u32>| {

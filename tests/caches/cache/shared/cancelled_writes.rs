@@ -62,7 +62,10 @@ async fn a_value_read_during_a_cancelled_write_is_not_trusted<R: Runtime>(rt: R)
         let gated = Gated { node, gates: Arc::clone(&gates) };
         let shared = DistributedCache::<u32, u64>::builder().namespace("mtaio").node("ada", gated);
         let shared = shared.build_with_runtime(&rt).expect("valid settings");
-        let cache = LayeredCache::builder(&shared).build().expect("valid settings");
+        let cache = LayeredCache::builder(&shared)
+            .local_ttl(Duration::from_secs(60))
+            .build()
+            .expect("valid settings");
         assert_eq!(cache.get(&1).await.ok(), Some(Some(1)));
 
         let writer = rt.spawn({

@@ -17,7 +17,10 @@ fn two<R: Runtime>(rt: &R, node: &MemoryNode<R>) -> [Cache<R>; 2] {
         let remote =
             DistributedCache::<u32, u64>::builder().namespace("mtaio").node("ada", node.client());
         let remote = remote.build_with_runtime(rt).expect("valid settings");
-        LayeredCache::builder(&remote).build().expect("valid settings")
+        LayeredCache::builder(&remote)
+            .local_ttl(Duration::from_secs(60))
+            .build()
+            .expect("valid settings")
     })
 }
 

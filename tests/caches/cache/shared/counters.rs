@@ -78,7 +78,11 @@ fn each_lookup_is_one_hit_or_one_miss() {
 fn a_stale_reply_is_no_load_and_a_failure_only_if_the_loader_ran() {
     Sim::run(0, |rt| async move {
         let shared = over(&three(&rt, ms(0)), 1).default_ttl(TTL).build(&rt).unwrap();
-        let cache = LayeredCache::builder(&shared).stale_on_error(100 * TTL).build().unwrap();
+        let cache = LayeredCache::builder(&shared)
+            .local_ttl(Duration::from_secs(60))
+            .stale_on_error(100 * TTL)
+            .build()
+            .unwrap();
         cache.insert(&0, &7).await.unwrap();
         rt.sleep(2 * TTL).await;
 
@@ -127,7 +131,8 @@ fn a_near_value_that_bridges_an_outage_of_the_nodes_is_no_load() {
 fn a_batch_fails_only_for_the_keys_that_its_loader_was_given() {
     Sim::run(0, |rt| async move {
         let shared = over(&three(&rt, ms(0)), 1).build(&rt).unwrap();
-        let cache = LayeredCache::builder(&shared).build().unwrap();
+        let cache =
+            LayeredCache::builder(&shared).local_ttl(Duration::from_secs(60)).build().unwrap();
         shared.insert(&0, &7).await.unwrap();
 
         let down = async |_| Err::<Vec<_>, _>(());

@@ -49,7 +49,8 @@ async fn a_write_ends_at_its_callers_deadline<R: Runtime>(rt: R) {
 async fn a_shared_load_outlives_its_first_caller<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(0));
     let remote = over(&nodes, 1).build_with_runtime(&rt).expect("valid settings");
-    let cache = LayeredCache::builder(&remote).build().expect("valid settings");
+    let cache =
+        LayeredCache::builder(&remote).local_ttl(ms(60_000)).build().expect("valid settings");
     let begun = Gate::default();
     let first = Ambient::current().with_deadline(rt.now() + ms(20)).enter(|| {
         let (rt, cache, begun) = (rt.clone(), cache.clone(), begun.clone());

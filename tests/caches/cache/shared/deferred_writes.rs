@@ -19,8 +19,13 @@ on_every_runtime!(seeds = 10; keeping_unwritten_values_can_be_enabled);
 async fn keeping_unwritten_values_can_be_enabled<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(0));
     let remote = over(&nodes[..1], 1).build_with_runtime(&rt).expect("valid settings");
-    let plain = LayeredCache::builder(&remote).build().expect("valid settings");
-    let keeps = LayeredCache::builder(&remote).keep_writes_while_unreachable(60 * SECOND);
+    let plain = LayeredCache::builder(&remote)
+        .local_ttl(Duration::from_secs(60))
+        .build()
+        .expect("valid settings");
+    let keeps = LayeredCache::builder(&remote)
+        .local_ttl(Duration::from_secs(60))
+        .keep_writes_while_unreachable(60 * SECOND);
     let keeps = keeps.build().expect("valid settings");
     keeps.insert(&1, &10).await.expect("`insert` should succeed");
     nodes[0].set_link(Link::Down);
@@ -73,7 +78,9 @@ fn a_failing_origin_is_backed_off() {
         let nodes = three(&rt, ms(0));
         let remote = over(&nodes[..1], 1).default_ttl(SECOND);
         let remote = remote.build_with_runtime(&rt).unwrap();
-        let cache = LayeredCache::builder(&remote).stale_on_error(3_600 * SECOND);
+        let cache = LayeredCache::builder(&remote)
+            .local_ttl(Duration::from_secs(60))
+            .stale_on_error(3_600 * SECOND);
         let cache = cache.build().unwrap();
         cache.insert(&1, &10).await.unwrap();
         rt.sleep(2 * SECOND).await;
@@ -102,7 +109,7 @@ fn only_values_that_the_nodes_will_get_are_kept() {
     Sim::run(0, |rt| async move {
         let nodes = three(&rt, ms(0));
         let tagged = over(&nodes[..1], 1).tags_of(|_, _| ["all"]).build_with_runtime(&rt);
-        let tagged = LayeredCache::builder(&tagged.unwrap());
+        let tagged = LayeredCache::builder(&tagged.unwrap()).local_ttl(Duration::from_secs(60));
         let tagged = tagged.keep_writes_while_unreachable(60 * SECOND).build().unwrap();
         nodes[0].set_link(Link::Down);
         tagged.insert(&1, &10).await.unwrap_err();
@@ -112,7 +119,9 @@ fn only_values_that_the_nodes_will_get_are_kept() {
             .namespace("mtaio")
             .node("ada", nodes[0].clone());
         let large = large.max_value_size(4 << 20).build_with_runtime(&rt).unwrap();
-        let large = LayeredCache::builder(&large).keep_writes_while_unreachable(60 * SECOND);
+        let large = LayeredCache::builder(&large)
+            .local_ttl(Duration::from_secs(60))
+            .keep_writes_while_unreachable(60 * SECOND);
         let large = large.build().unwrap();
         large.insert(&2, &vec![0; 2 << 20]).await.expect_err("the size limit should apply");
         assert_eq!(large.get(&2).await.ok(), Some(None));
@@ -152,7 +161,9 @@ fn an_insertion_that_succeeds_is_seen() {
     Sim::explore(Explore::new().seeds(0..50), |rt| async move {
         let nodes = three(&rt, ms(0));
         let remote = over(&nodes[..1], 1).build_with_runtime(&rt).unwrap();
-        let cache = LayeredCache::builder(&remote).keep_writes_while_unreachable(10 * SECOND);
+        let cache = LayeredCache::builder(&remote)
+            .local_ttl(Duration::from_secs(60))
+            .keep_writes_while_unreachable(10 * SECOND);
         let cache = cache.build().unwrap();
         nodes[0].set_link(Link::Down);
         nodes[0].set_faults(NodeFaults::new().latency(ms(0), ms(20))).unwrap();

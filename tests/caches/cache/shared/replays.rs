@@ -113,7 +113,10 @@ async fn a_deleted_row_stays_deleted_after_its_record_of_absence<R: Runtime>(rt:
     for away in 0..3 {
         let nodes = three(&rt, ms(2));
         let [remover, reader] = [(); 2].map(|()| cache(&rt, &nodes));
-        let near = LayeredCache::builder(&reader).build().expect("valid settings");
+        let near = LayeredCache::builder(&reader)
+            .local_ttl(Duration::from_secs(60))
+            .build()
+            .expect("valid settings");
         let read = async || near.get_or_load(&0, async || Ok::<_, ()>(None)).await.ok();
         fill(&remover).await;
 
@@ -203,7 +206,10 @@ fn a_removal_is_replayed_wherever_its_caller_is_dropped() {
                 let nodes = &three(&rt, ms(10))[..count];
                 let reader = cache(&rt, nodes);
                 let remover = builder(nodes).node_calls(3).build(&rt).unwrap();
-                let remover = LayeredCache::builder(&remover).build().unwrap();
+                let remover = LayeredCache::builder(&remover)
+                    .local_ttl(Duration::from_secs(60))
+                    .build()
+                    .unwrap();
                 reader.insert_many(keys.iter().map(|key| (key, &7))).await.unwrap();
                 reader.settled().await;
 
@@ -329,7 +335,7 @@ fn a_failed_insertion_is_only_replayed_on_request_and_a_clear_never() {
         Sim::run(0, |rt| async move {
             let nodes = &three(&rt, ms(0))[..1];
             let [shared, reader] = [(); 2].map(|()| cache(&rt, nodes));
-            let mut writer = LayeredCache::builder(&shared);
+            let mut writer = LayeredCache::builder(&shared).local_ttl(Duration::from_secs(60));
             if keeps_writes {
                 writer = writer.keep_writes_while_unreachable(HOUR);
             }
@@ -399,7 +405,8 @@ fn reading_removed_keys_does_not_open_the_breaker_of_a_read_only_node() {
     Sim::run(0, |rt| async move {
         let nodes = Picky::new(&rt);
         let shared = cache(&rt, &nodes);
-        let remover = LayeredCache::builder(&shared).build().unwrap();
+        let remover =
+            LayeredCache::builder(&shared).local_ttl(Duration::from_secs(60)).build().unwrap();
         fill(&shared).await;
         nodes[0].reject(READ_ONLY);
         remover.remove(&0).await.unwrap_err();
@@ -421,7 +428,10 @@ fn a_value_without_a_witness_does_not_undo_a_removal() {
         let own =
             [0, 1].map(|node| FaultNode::new(&rt, nodes[node].clone(), NodeFaults::new()).unwrap());
         let writer = cache(&rt, &own);
-        let remover = LayeredCache::builder(&cache(&rt, nodes)).build().unwrap();
+        let remover = LayeredCache::builder(&cache(&rt, nodes))
+            .local_ttl(Duration::from_secs(60))
+            .build()
+            .unwrap();
         own[0].set_link(Link::Down);
         writer.insert_many([(&0, &8), (&2, &8)]).await.expect("one node should be enough");
         own[1].set_link(Link::Down);

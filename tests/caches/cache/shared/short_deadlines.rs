@@ -16,7 +16,8 @@ in_virtual_time!(
 async fn a_silent_node_is_bypassed_until_it_responds<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(2));
     let shared = alone(&rt, &nodes, 0);
-    let cache = LayeredCache::builder(&shared).build().expect("valid settings");
+    let cache =
+        LayeredCache::builder(&shared).local_ttl(ms(60_000)).build().expect("valid settings");
 
     nodes[0].set_link(Link::Silent);
     for key in 0..100 {

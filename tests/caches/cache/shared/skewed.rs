@@ -107,7 +107,10 @@ fn timestamps_that_lead_the_clock_are_logged_once_until_it_catches_up() {
         assert_eq!(leads(), ["28799.000000001s"]);
 
         // Another instance adopts the timestamp that it reads, and uses it for its next load.
-        let other = LayeredCache::builder(&over(&nodes, 3).build(&rt).unwrap()).build().unwrap();
+        let other = LayeredCache::builder(&over(&nodes, 3).build(&rt).unwrap())
+            .local_ttl(Duration::from_secs(60))
+            .build()
+            .unwrap();
         for key in [1, 2] {
             other.get_or_load(&key, async || std::io::Result::Ok(Some(1))).await.unwrap();
         }

@@ -13,7 +13,7 @@ fn instance(rt: &Sim, engine: &MemoryNode<Sim>, is_notified: bool) -> Layered {
     let remote = DistributedCache::<u32, u64>::builder().namespace("mtaio").node("ada", node);
     let remote = remote.build_with_runtime(rt).expect("valid settings");
 
-    let mut builder = LayeredCache::builder(&remote);
+    let mut builder = LayeredCache::builder(&remote).local_ttl(ms(60_000));
     if is_notified {
         builder = builder.invalidations(invalidations);
     }

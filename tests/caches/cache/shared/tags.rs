@@ -100,7 +100,8 @@ async fn a_node_that_missed_the_invalidation_restores_nothing<R: Runtime>(rt: R)
         assert_eq!(cache.get(&1).await.ok(), Some(None));
         cache.settled().await;
         // A loaded value replaces the outdated one.
-        let layered = LayeredCache::builder(&cache).build().expect("valid settings");
+        let layered =
+            LayeredCache::builder(&cache).local_ttl(ms(60_000)).build().expect("valid settings");
         let loaded = layered.get_or_load(&1, async || Ok::<_, ()>(Some(17))).await;
         assert_eq!((loaded.ok(), layered.stats().unkept), (Some(Some(17)), 0));
         assert_eq!(cache.get(&1).await.ok(), Some(Some(17)));
@@ -145,7 +146,8 @@ async fn an_invalidation_is_one_write<R: Runtime>(rt: R) {
     let cache = over(node, 1).tags_of(|_, value| [tag(*value)]).build_with_runtime(&rt);
     let cache = cache.expect("valid settings");
     let calls = || node[0].stats().calls;
-    let layered = LayeredCache::builder(&cache).build().expect("valid settings");
+    let layered =
+        LayeredCache::builder(&cache).local_ttl(ms(60_000)).build().expect("valid settings");
     let keys: Vec<u32> = (0..100).collect();
     let load =
         async |keys: Vec<u32>| Ok::<_, ()>(keys.into_iter().map(|key| (key, u64::from(key))));
@@ -165,7 +167,10 @@ async fn values_whose_tag_is_unreachable_are_kept_near<R: Runtime>(rt: R) {
     shared.invalidate_tag("all").await.expect("`invalidate_tag` should succeed");
     let with_tag = nodes.iter().find(|node| node.stats().calls > 0).expect("expected a match");
     with_tag.set_link(Link::Down);
-    let cache = LayeredCache::builder(&shared).keep_near_while_unreachable(ms(60_000)).build();
+    let cache = LayeredCache::builder(&shared)
+        .local_ttl(ms(60_000))
+        .keep_near_while_unreachable(ms(60_000))
+        .build();
     let cache = cache.expect("valid settings");
     let (keys, loads) = ((0..30).collect::<Vec<u32>>(), AtomicU64::new(0));
     let load = async |keys: Vec<u32>| {

@@ -130,7 +130,8 @@ fn a_replica_that_missed_the_invalidation_restores_no_none() {
             let shared = over(&nodes, 3).tags_of_key(tenant).build(&rt).unwrap();
             shared.insert_absent(&10, HOUR).await.unwrap();
             shared.settled().await;
-            let cache = LayeredCache::builder(&shared).build().unwrap();
+            let cache =
+                LayeredCache::builder(&shared).local_ttl(Duration::from_secs(60)).build().unwrap();
             assert_eq!(read(&cache, 10, Some(7)).await, None);
 
             nodes[away].set_link(Link::Down);

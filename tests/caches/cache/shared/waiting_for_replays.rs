@@ -22,7 +22,8 @@ on_every_real_runtime!(a_shutdown_that_waits_loses_no_removal);
 async fn a_shutdown_that_waits_loses_no_removal<R: Runtime>(rt: R) {
     let nodes = &three(&rt, ms(0))[..1];
     let build = || builder(nodes).node_timeout(HOUR).build(&rt).expect("valid settings");
-    let remover = LayeredCache::builder(&build()).build().expect("valid settings");
+    let remover =
+        LayeredCache::builder(&build()).local_ttl(ms(60_000)).build().expect("valid settings");
     fill(remover.remote()).await;
     nodes[0].set_link(Link::Down);
     remover.remove(&0).await.expect_err("should fail during the outage");

@@ -52,7 +52,7 @@ impl Caches {
         let node = MemoryNode::new(rt, 1 << 20).unwrap();
         let shared =
             DistributedCache::builder().namespace("mtaio").node("a", node).build(rt).unwrap();
-        let layered = LayeredCache::builder(&shared).build().unwrap();
+        let layered = LayeredCache::builder(&shared).local_ttl(ms(60_000)).build().unwrap();
         Self { local: TtlCache::new(rt, 16).unwrap(), layered }
     }
 

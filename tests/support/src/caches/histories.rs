@@ -175,9 +175,10 @@ fn instance(
         shared = shared.namespace("users").default_ttl(Duration::from_secs(3_600));
     }
 
-    let mut layered = LayeredCache::builder(&shared.build(rt).expect("valid settings"));
+    let mut layered = LayeredCache::builder(&shared.build(rt).expect("valid settings"))
+        .local_ttl(Duration::from_secs(60));
     if follows_guide {
-        layered = layered.local_ttl(Duration::from_secs(60)).keep_near_while_unreachable(ms(1_000));
+        layered = layered.keep_near_while_unreachable(ms(1_000));
     }
     let layered =
         sources.into_iter().fold(layered, |layered, source| layered.invalidations(source));

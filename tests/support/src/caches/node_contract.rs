@@ -1,6 +1,7 @@
 //! A scenario that every cache node has to pass on every server.
 
 use std::collections::HashSet;
+use std::time::Duration;
 
 use futures_util::future::try_join_all;
 use mtaio::cache::{CacheNode, DistributedCache, LayeredCache};
@@ -164,7 +165,10 @@ pub async fn many_keys_are_loaded_together<R: Runtime>(rt: &R, node: impl CacheN
     node.ping().await.expect("`ping` should succeed");
     let shared = DistributedCache::<u32, u32>::builder().node("redis", node).namespace("many");
     let shared = shared.node_timeout(ms(60_000)).build(rt).expect("valid settings");
-    let cache = LayeredCache::builder(&shared).build().expect("valid settings");
+    let cache = LayeredCache::builder(&shared)
+        .local_ttl(Duration::from_secs(60))
+        .build()
+        .expect("valid settings");
     let load = async |keys: Vec<u32>| Ok::<_, ()>(keys.into_iter().map(|key| (key, 2 * key)));
 
     // One round trip per key would always take two seconds. A busy machine delays only some rounds.
