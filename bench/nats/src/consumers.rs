@@ -7,6 +7,7 @@ use anyhow::{Result, anyhow, ensure};
 use async_nats::jetstream::Message;
 use futures_util::{Stream, StreamExt, TryStreamExt, stream};
 use mtaio::CancellationToken;
+use mtaio::error::FlattenErr;
 use mtaio::pipeline::{Broker, BrokerSource, Parallel, Reply, pipeline};
 use mtaio_tokio::Tokio;
 
@@ -32,7 +33,7 @@ pub(crate) async fn with_pipeline(nats: Nats, messages: u64) -> Result<()> {
     let calls =
         pipeline::<anyhow::Error>().map_async(Parallel::unordered(CONCURRENCY), stage).build()?;
 
-    let report = calls.serve(&rt, &source).until(&stop).await.into_result()?;
+    let report = calls.serve(&rt, &source).until(&stop).await.into_result().flatten_err()?;
     ensure!(report.finished >= messages, "finished {} of {messages}", report.finished);
     Ok(())
 }

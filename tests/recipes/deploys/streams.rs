@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use mtaio::GiveUp;
+use mtaio::error::FlattenErr;
 use mtaio::pipeline::{Parallel, pipeline};
 use mtaio_redis::stream::{Consumer, Entry, Publisher};
 
@@ -34,7 +35,7 @@ impl Billing {
             let billing = billing.build()?;
             let Process { host, stop, .. } = process.clone();
             process.spawn(Box::pin(async move {
-                drop(billing.serve(&host, &orders).until(&stop).await.into_result()?);
+                drop(billing.serve(&host, &orders).until(&stop).await.into_result().flatten_err()?);
                 Ok(())
             }));
 

@@ -197,7 +197,7 @@ fn a_permanent_store_error_ends_the_run_and_reaches_the_caller() {
         let expected = "the job workers stopped: the job store is damaged: a row is cut off";
         assert_eq!(format!("{error:#}"), expected);
         let stages = pipeline::<anyhow::Error>().then(work).build().unwrap();
-        let error = anyhow::Error::from(stages.serve(&rt, &queue).await.into_result().unwrap_err());
+        let error = stages.serve(&rt, &queue).await.into_result().flatten_err().unwrap_err();
         assert!(format!("{error:#}").contains("a row is cut off"), "{error:#}");
     });
 }

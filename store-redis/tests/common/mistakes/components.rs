@@ -200,7 +200,8 @@ pub(super) async fn consume(
     let read = move |entry: Entry| ready(entry.text(field).map(|_| done.cancel()));
     let billing = pipeline::<anyhow::Error>().then(read).skip().build()?;
 
-    let report = billing.serve(&client.rt, &consumer).until(&stop).await.into_result()?;
+    let report =
+        billing.serve(&client.rt, &consumer).until(&stop).await.into_result().flatten_err()?;
     ensure!(report.finished == 1, "the entry was not finished");
     Ok(())
 }
