@@ -20,6 +20,7 @@ mod history;
 mod lag;
 #[cfg(feature = "tracing")]
 mod logs;
+mod lower_bounds;
 mod matching;
 mod monitor;
 mod new_series;
@@ -43,6 +44,7 @@ mod scrapes;
 mod shutdown;
 mod signals;
 mod stats;
+mod supervised_tasks;
 mod symptoms;
 mod system;
 mod threads;

@@ -29,7 +29,10 @@ fn never() -> BreakerSettings {
 }
 
 pub(crate) fn remote(rt: &Sim, node: &RedisNode) -> DistributedCache<u64, u64> {
-    let builder = DistributedCache::builder().node("peer", node.clone()).node_breaker(never());
+    let builder = DistributedCache::builder()
+        .namespace("mtaio")
+        .node("peer", node.clone())
+        .node_breaker(never());
     builder.build(rt).unwrap()
 }
 

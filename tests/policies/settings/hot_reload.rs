@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use mtaio::limit::{
     AdaptiveConcurrency, AdaptiveConcurrencySettings, AdaptiveRateLimiter, AdaptiveRateSettings,
-    ConcurrencyLimiter, ConcurrencySettings, KeyedRateLimiter, Limiter, Rate,
-    RateLimiter, RateRule, RateSettings, ResourceLimiter, ResourceSettings, WindowLimiter,
+    ConcurrencyLimiter, ConcurrencySettings, KeyedRateLimiter, Limiter, Rate, RateLimiter,
+    RateRule, RateSettings, ResourceLimiter, ResourceSettings, WindowLimiter,
 };
 use mtaio::policy::{
     Always, BoxPolicy, BreakerSettings, BudgetSettings, CircuitBreaker, GaveUp, HedgeSettings,

@@ -1,6 +1,7 @@
 //! The guide's recipe for a cache invalidation that survives the writer's crash.
 
 use std::process::Command;
+use std::time::Duration;
 use std::{env, io, thread};
 
 use mtaio::cache::{CacheNode, DistributedCache, FaultNode, NodeFaults};
@@ -78,8 +79,11 @@ fn instance(url: &str, schema: &Schema, node: impl CacheNode) -> Result<Arc<App>
     let pool = sqlx_pool(&format!("{url}?options=-csearch_path%3D{}", schema.name()), 1);
     let jobs = Jobs::builder(&rt, store(&rt, schema, sqlx_pool(url, 2))).register(invalidate);
 
-    let shared = DistributedCache::builder().node("cache", node).default_ttl(HOUR);
-    let names = LayeredCache::builder(&shared.node_timeout(PATIENCE).build(&rt)?).build()?;
+    let shared =
+        DistributedCache::builder().namespace("mtaio").node("cache", node).default_ttl(HOUR);
+    let names = LayeredCache::builder(&shared.node_timeout(PATIENCE).build(&rt)?)
+        .local_ttl(Duration::from_secs(60))
+        .build()?;
     Ok(Arc::new(App { jobs: jobs.build()?, pool, names }))
 }
 

@@ -125,13 +125,13 @@ pub(super) fn cache<V: Value>(
     client: &Client,
     codec: impl Codec<V>,
 ) -> Result<DistributedCache<String, V>> {
-    let cache = DistributedCache::<String, V>::builder().codec(codec);
+    let cache = DistributedCache::<String, V>::builder().namespace("mtaio").codec(codec);
     Ok(cache.node("redis", client.node.clone()).node_timeout(PATIENCE).build(&client.rt)?)
 }
 
 /// Reads through a near cache, from an origin that has `value`.
 pub(super) async fn load<V: Value>(shared: &DistributedCache<String, V>, value: V) -> Result<()> {
-    let cache = LayeredCache::builder(shared).build()?;
+    let cache = LayeredCache::builder(shared).local_ttl(ms(60_000)).build()?;
     cache.get_or_load(&KEY.to_owned(), async || anyhow::Ok(Some(value))).await.flatten_err()?;
     Ok(())
 }
@@ -200,7 +200,8 @@ pub(super) async fn consume(
     let read = move |entry: Entry| ready(entry.text(field).map(|_| done.cancel()));
     let billing = pipeline::<anyhow::Error>().then(read).skip().build()?;
 
-    let report = billing.serve(&client.rt, &consumer).until(&stop).await.into_result()?;
+    let report =
+        billing.serve(&client.rt, &consumer).until(&stop).await.into_result().flatten_err()?;
     ensure!(report.finished == 1, "the entry was not finished");
     Ok(())
 }

@@ -40,12 +40,15 @@ async fn a_cache_in_the_process<R: Runtime>(rt: R) {
 async fn a_shared_cache<R: Runtime>(rt: R) {
     let node = MemoryNode::with_runtime(&rt, 1 << 20).expect("valid settings");
     ends(&rt, || node.get(b"key")).await;
-    let remote = DistributedCache::<u32, u32>::builder().node("ada", node);
+    let remote = DistributedCache::<u32, u32>::builder().namespace("mtaio").node("ada", node);
     let remote = remote.build_with_runtime(&rt).expect("valid settings");
     ends(&rt, || remote.insert(&7, &70)).await;
     ends(&rt, || remote.get(&7)).await;
     ends(&rt, || remote.settled()).await;
-    let cache = LayeredCache::builder(&remote).build().expect("valid settings");
+    let cache = LayeredCache::builder(&remote)
+        .local_ttl(Duration::from_secs(60))
+        .build()
+        .expect("valid settings");
     ends(&rt, || cache.get(&7)).await;
     ends(&rt, || cache.get_or_load(&7, async || Ok::<_, Infallible>(None))).await;
 

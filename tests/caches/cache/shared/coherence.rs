@@ -31,7 +31,10 @@ fn never() -> BreakerSettings {
 }
 
 fn remote(rt: &Sim, node: impl CacheNode) -> Remote {
-    let remote = DistributedCache::<u32, u64>::builder().node("ada", node).node_breaker(never());
+    let remote = DistributedCache::<u32, u64>::builder()
+        .namespace("mtaio")
+        .node("ada", node)
+        .node_breaker(never());
     remote.build_with_runtime(rt).expect("valid settings")
 }
 
@@ -152,7 +155,8 @@ fn nothing_is_stale_over_several_nodes() {
         Sim::explore(explore, |rt| async move {
             let engines = [(); 3].map(|()| MemoryNode::with_runtime(&rt, 1 << 20).unwrap());
             let process = || {
-                let mut remote = DistributedCache::<u32, u64>::builder().replication(3);
+                let mut remote =
+                    DistributedCache::<u32, u64>::builder().namespace("mtaio").replication(3);
                 let mut told = Vec::new();
                 for (engine, name) in engines.iter().zip(crate::cache::shared::NAMES) {
                     let client = engine.client();
@@ -266,7 +270,9 @@ fn concurrent_readers_all_apply_invalidations() {
         // A batch that fits in the buffer, and one that overflows it.
         for arriving in [1..2_u8, 1..4] {
             let (hook, node) = (Hook::default(), MemoryNode::with_runtime(&rt, 1 << 20));
-            let remote = DistributedCache::<u32, u64>::builder().key_codec(Hooked(hook.clone()));
+            let remote = DistributedCache::<u32, u64>::builder()
+                .namespace("mtaio")
+                .key_codec(Hooked(hook.clone()));
             let remote = remote.node("ada", node.unwrap()).build_with_runtime(&rt);
             let remote = remote.unwrap();
             let (invalidator, told) = Invalidations::channel(2).unwrap();

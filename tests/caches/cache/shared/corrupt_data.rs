@@ -11,7 +11,8 @@ use crate::cache::shared::below;
 type Cache = DistributedCache<String, String>;
 
 fn cache(rt: &Sim, node: &MemoryNode, schema: u32) -> Cache {
-    let cache = DistributedCache::builder().node("ada", node.clone()).schema(schema);
+    let cache =
+        DistributedCache::builder().namespace("mtaio").node("ada", node.clone()).schema(schema);
     cache.build(rt).expect("valid settings")
 }
 
@@ -102,6 +103,7 @@ fn a_damaged_value_is_read_from_another_node() {
     Sim::run(0, |rt| async move {
         let nodes = [0; 3].map(|_| MemoryNode::new(&rt, 1 << 20).unwrap());
         let cache = Cache::builder()
+            .namespace("mtaio")
             .node("ada", nodes[0].clone())
             .node("bob", nodes[1].clone())
             .node("eve", nodes[2].clone())
@@ -175,7 +177,10 @@ fn debug_shows_only_the_message_of_a_codecs_error() {
 
     Sim::run(0, |rt| async move {
         let node = MemoryNode::new(&rt, 1 << 20).unwrap();
-        let cache = DistributedCache::<u32, Vec<u8>>::builder().node("ada", node).codec(Lossless);
+        let cache = DistributedCache::<u32, Vec<u8>>::builder()
+            .namespace("mtaio")
+            .node("ada", node)
+            .codec(Lossless);
         let cache = cache.build(&rt).unwrap();
         cache.insert(&1, &value).await.unwrap();
         let shown = format!("{:?}", cache.get(&1).await.unwrap_err());
@@ -190,14 +195,17 @@ fn debug_shows_only_the_message_of_a_codecs_error() {
 fn codec_errors_identify_the_value() {
     Sim::run(0, |rt| async move {
         let node = MemoryNode::new(&rt, 1 << 20).unwrap();
-        let cache = DistributedCache::<u32, u32>::builder().node("ada", node).codec(Picky);
+        let cache = DistributedCache::<u32, u32>::builder()
+            .namespace("mtaio")
+            .node("ada", node)
+            .codec(Picky);
         let cache = cache.build(&rt).unwrap();
         let error = cache.insert(&1, &3).await.unwrap_err();
-        let message = "can't encode the value of `mtaio:v1:1`: it is odd";
+        let message = "can't encode a key or its value: it is odd";
         assert_eq!(error.to_string(), message);
         cache.insert(&2, &70).await.unwrap();
         let error = cache.get(&2).await.unwrap_err();
-        assert_eq!(error.to_string(), "can't decode the value of `mtaio:v1:2`: it begins with a 7");
+        assert_eq!(error.to_string(), "can't decode a value: it begins with a 7");
         cache.insert(&2, &80).await.unwrap();
         assert_eq!(cache.get(&2).await.ok(), Some(Some(80)));
     });
@@ -207,12 +215,13 @@ fn codec_errors_identify_the_value() {
 fn oversized_values_are_not_sent() {
     Sim::run(0, |rt| async move {
         let node = MemoryNode::new(&rt, 2_000).unwrap();
-        let cache = Cache::builder().node("ada", node.clone()).max_value_size(1_000);
+        let cache =
+            Cache::builder().namespace("mtaio").node("ada", node.clone()).max_value_size(1_000);
         let cache = cache.build(&rt).unwrap();
         let key = "key".to_owned();
         let error =
             cache.insert(&key, &"x".repeat(1_001)).await.expect_err("the size limit should apply");
-        let message = "the value of `mtaio:v1:key` is too large: 1001 bytes, expected 1000 or less";
+        let message = "a value is too large: 1001 bytes, expected 1000 or less";
         assert_eq!(error.to_string(), message);
         assert_eq!(node.stats().insertions, 0);
         cache.insert(&key, &"x".repeat(1_000)).await.unwrap();

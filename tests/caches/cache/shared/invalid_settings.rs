@@ -21,7 +21,7 @@ fn distributed() {
     Sim::run(0, |rt| async move {
         let with = |nodes: &[&str]| {
             let node = || MemoryNode::new(&rt, 1_000).unwrap();
-            let builder = DistributedCache::<u32, u64>::builder();
+            let builder = DistributedCache::<u32, u64>::builder().namespace("mtaio");
             nodes.iter().fold(builder, |builder, name| builder.node(*name, node()))
         };
         let three = || with(&["ada", "bob", "eve"]);
@@ -51,7 +51,7 @@ fn distributed() {
         assert!(replicated().read_quorum(1).allow_stale_reads().build(&rt).is_ok());
         assert!(replicated().read_quorum(1).write_quorum(3).build(&rt).is_ok());
         let allowed = "expected 1 to 64 of ASCII letters, digits, `-`, `_` and `.`";
-        for name in ["", "a:b", "a*", "ä", &"x".repeat(65)] {
+        for name in ["a:b", "a*", "ä", &"x".repeat(65)] {
             check(three().namespace(name), &format!("invalid `namespace`: {name:?}, {allowed}"));
         }
         let allowed = "expected more than zero and at most 100 years";
@@ -72,9 +72,9 @@ fn distributed() {
 fn layered() {
     Sim::run(0, |rt| async move {
         let node = MemoryNode::new(&rt, 1_000).unwrap();
-        let remote = DistributedCache::builder().node("ada", node).build(&rt);
+        let remote = DistributedCache::builder().namespace("mtaio").node("ada", node).build(&rt);
         let remote: DistributedCache<u32, u64> = remote.unwrap();
-        let builder = || LayeredCache::builder(&remote);
+        let builder = || LayeredCache::builder(&remote).local_ttl(Duration::from_secs(60));
         let allowed = "expected more than zero and at most 100 years";
         refused(
             builder().local_capacity(0).build(),
@@ -113,5 +113,33 @@ fn nodes() {
             with(NodeFaults::new().latency(two, one)),
             "invalid `latency`: 2s to 1s, expected from the least to the most, and at most 100 years",
         );
+    });
+}
+
+#[test]
+fn a_cache_requires_a_namespace() {
+    Sim::run(0, async |rt| {
+        let node = MemoryNode::new(&rt, 1 << 20).expect("valid settings");
+        let unnamed = DistributedCache::<u32, u64>::builder().node("ada", node).build(&rt);
+        let error = unnamed.expect_err("a namespace should be required");
+        assert_eq!(error.field(), "namespace");
+        assert!(error.to_string().contains(r#"`namespace("mtaio")` opens"#), "{error}");
+    });
+}
+
+#[test]
+fn a_near_cache_requires_invalidations_or_a_ttl() {
+    Sim::run(0, async |rt| {
+        let node = MemoryNode::new(&rt, 1 << 20).expect("valid settings");
+        let changes = node.invalidations(10).expect("valid settings");
+        let shared = DistributedCache::<u32, u64>::builder().namespace("users").node("ada", node);
+        let shared = shared.build(&rt).expect("valid settings");
+        let unbounded = || LayeredCache::builder(&shared);
+
+        let error = unbounded().build().expect_err("one of the two should be required");
+        assert_eq!(error.field(), "local_ttl");
+        assert!(error.to_string().contains("`invalidations`"), "{error}");
+        assert!(unbounded().invalidations(changes).build().is_ok());
+        assert!(unbounded().local_ttl(Duration::from_secs(1)).build().is_ok());
     });
 }

@@ -39,6 +39,7 @@ mod slow_loads;
 mod tag_lifetimes;
 mod tags;
 mod tags_of_key;
+mod tombstones;
 mod two_nodes;
 mod undecodable;
 mod unreachable;
@@ -77,6 +78,7 @@ pub fn over<R: Runtime>(
     let breaker =
         BreakerSettings { window: 20, min_calls: Some(5), probes: 1, ..Default::default() };
     let builder = DistributedCache::<u32, u64>::builder()
+        .namespace("mtaio")
         .replication(replication)
         .node_timeout(if mtaio_test::is_real_time() {
             mtaio_test::LONG
@@ -89,6 +91,8 @@ pub fn over<R: Runtime>(
 
 /// A cache that uses only one of the nodes.
 pub fn alone<R: Runtime>(rt: &R, nodes: &[Node<R>], node: usize) -> DistributedCache<u32, u64, R> {
-    let cache = DistributedCache::<u32, u64>::builder().node(NAMES[node], nodes[node].clone());
+    let cache = DistributedCache::<u32, u64>::builder()
+        .namespace("mtaio")
+        .node(NAMES[node], nodes[node].clone());
     cache.build_with_runtime(rt).expect("valid settings")
 }

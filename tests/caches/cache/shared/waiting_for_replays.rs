@@ -22,7 +22,8 @@ on_every_real_runtime!(a_shutdown_that_waits_loses_no_removal);
 async fn a_shutdown_that_waits_loses_no_removal<R: Runtime>(rt: R) {
     let nodes = &three(&rt, ms(0))[..1];
     let build = || builder(nodes).node_timeout(HOUR).build(&rt).expect("valid settings");
-    let remover = LayeredCache::builder(&build()).build().expect("valid settings");
+    let remover =
+        LayeredCache::builder(&build()).local_ttl(ms(60_000)).build().expect("valid settings");
     fill(remover.remote()).await;
     nodes[0].set_link(Link::Down);
     remover.remove(&0).await.expect_err("should fail during the outage");
@@ -222,7 +223,11 @@ fn an_overflow_of_removals_fails_it_unless_the_node_is_cleared_instead() {
     for is_cleared in [false, true] {
         Sim::run(0, |rt| async move {
             let nodes = three(&rt, ms(0));
-            let first = || DistributedCache::<String, u64>::builder().node("ada", nodes[0].clone());
+            let first = || {
+                DistributedCache::<String, u64>::builder()
+                    .namespace("mtaio")
+                    .node("ada", nodes[0].clone())
+            };
             let remover = match is_cleared {
                 true => first().node("bob", nodes[1].clone()).high_availability(),
                 false => first(),

@@ -9,7 +9,8 @@ use mtaio_test::{in_virtual_time, ms};
 use super::{Calls, DOWN, Fault, Mode, Reply, Servers, UP};
 
 fn budgeted(rt: &impl Runtime, budget: &RetryBudget) -> Calls {
-    let retry = Retry::constant(ms(100)).max_attempts(4).budget(budget).any_error().build().unwrap();
+    let retry =
+        Retry::constant(ms(100)).max_attempts(4).budget(budget).any_error().build().unwrap();
     Policy::builder(rt).retry(retry).build().unwrap().boxed()
 }
 
