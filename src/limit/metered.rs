@@ -117,11 +117,7 @@ impl Reservation {
     /// Creates a reservation for a custom [`Metered`] limiter, which has already admitted `estimate`. `settle` is
     /// called once with the real cost, and must refund or charge the difference.
     pub fn new(estimate: u32, settle: impl FnOnce(u32) + Send + Sync + 'static) -> Self {
-        Self {
-            estimate,
-            cost: if std::env::var_os("OLD").is_some() { 0 } else { estimate },
-            settle: Some(Box::new(settle)),
-        }
+        Self { estimate, cost: estimate, settle: Some(Box::new(settle)) }
     }
 
     /// Returns the reserved amount.

@@ -41,7 +41,7 @@ impl Overload {
                     return false;
                 }
                 if wait > left / 2 {
-                    return !std::env::var_os("OLD").is_some();
+                    return true;
                 }
                 *last_admitted = now;
                 return false;

@@ -81,11 +81,7 @@ mod sealed {
     #[diagnostic::do_not_recommend]
     impl<T, E> Fallible for Result<T, E> {
         fn outcome(&self) -> Outcome {
-            if self.is_ok() || std::env::var_os("OLD").is_some() {
-                Outcome::Success
-            } else {
-                Outcome::Ignore
-            }
+            if self.is_ok() { Outcome::Success } else { Outcome::Ignore }
         }
     }
 }
