@@ -167,7 +167,8 @@ async fn every_kind_of_component_keeps_its_other_fields<R: Runtime>(rt: R) {
     let remote = DistributedCache::<u32, u32>::builder().namespace("edits");
     let remote = remote.node("a", node.client()).build(&rt).unwrap();
     let layered = LayeredSettings { stale_on_error: Some(PERIOD), ..Default::default() };
-    let layered = layered.builder(&remote).build().unwrap();
+    let layered = layered.builder(&remote).invalidations(node.invalidations(10).unwrap());
+    let layered = layered.build().unwrap();
 
     service.write(&text(3));
     let error = service.file.reload(&[("a", &adaptive)]).unwrap_err().to_string();

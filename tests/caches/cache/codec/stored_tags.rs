@@ -110,7 +110,7 @@ fn a_refresh_claim_is_honored_and_written_under_the_same_key() {
 fn a_clear_marker_is_honored_and_written_in_the_same_form() {
     Sim::run(0, |rt| async move {
         let (node, shared) = open(&rt);
-        let cache = LayeredCache::builder(&shared).build().unwrap();
+        let cache = LayeredCache::builder(&shared).local_ttl(60 * SECOND).build().unwrap();
         let load = async || {
             rt.sleep(2 * SECOND).await;
             node.insert(CLEAR_KEY, CLEAR_MARKER, None).await.unwrap();

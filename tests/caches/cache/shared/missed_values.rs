@@ -110,14 +110,18 @@ fn three_replicas_need_no_gap_between_restarts() {
 }
 
 #[test]
-fn a_tombstone_that_lasts_for_the_ttl_covers_an_outage_followed_by_a_deploy() {
-    for (keep_removals, expected) in [(HOUR, None), (60 * SECOND, Some(7))] {
+fn a_tombstone_covers_an_outage_followed_by_a_deploy() {
+    // The remover never sees the value, so one of its two settings has to cover the value's TTL.
+    for (default_ttl, keep_removals) in [(HOUR, 60 * SECOND), (60 * SECOND, HOUR)] {
         Sim::run(0, |rt| async move {
             let nodes = three(&rt, ms(0));
-            let build = || builder(&nodes).keep_removals(keep_removals).build(&rt).unwrap();
+            let settings = || builder(&nodes).default_ttl(default_ttl).keep_removals(keep_removals);
+            let build = || settings().build(&rt).unwrap();
+            let writer = build();
+            writer.insert_with_ttl(&0, &7, HOUR).await.unwrap();
+            writer.settled().await;
+
             let remover = build();
-            remover.insert(&0, &7).await.unwrap();
-            remover.settled().await;
             nodes[0].set_link(Link::Down);
             remover.remove(&0).await.unwrap();
             drop(remover);
@@ -126,7 +130,7 @@ fn a_tombstone_that_lasts_for_the_ttl_covers_an_outage_followed_by_a_deploy() {
             nodes[0].set_link(Link::Up);
             nodes[1].set_link(Link::Down);
             let reader = build();
-            assert_eq!(reader.get(&0).await.unwrap(), expected);
+            assert_eq!(reader.get(&0).await.unwrap(), None);
             reader.settled().await;
         });
     }
