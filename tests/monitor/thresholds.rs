@@ -153,7 +153,7 @@ async fn an_error_rate_and_a_traffic_rule_report_each_incident_once(rt: DynRunti
         .min_volume(requests().sum(), 100.0)
         .for_at_least(MINUTE)
         .keep_for(MINUTE);
-    let low_traffic = Rule::below("low_traffic", requests().sum(), 100.0).for_at_least(MINUTE);
+    let low_traffic = Rule::below("low_traffic", requests().sum(), 100.0);
     let monitor = Monitor::builder(&rt).registry(&registry).without_system();
     let monitor = monitor.rule(errors).rule(low_traffic).start().unwrap();
     rt.sleep(SECOND * 5).await;
