@@ -7,8 +7,9 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
-use mtaio::limit::{AcquireError, TryAcquireError};
+use mtaio::limit::{AcquireError, ConcurrencySettings, TryAcquireError};
 use mtaio::policy::Policy;
+use mtaio::settings::{Reload, ServiceSettings};
 use mtaio::time::Deadline;
 use mtaio::{Instant, RuntimeExt};
 use mtaio_redis::limit::{Fallback, SharedConcurrencyLimiter, SharedConcurrencyLimiterBuilder};
@@ -260,6 +261,26 @@ fn a_limit_changes_while_it_is_in_use() {
         assert!(ours.set_limit(0).is_err());
         rt.sleep(ms(700)).await;
     });
+}
+
+#[test]
+fn a_reload_changes_the_limit_only_if_it_was_edited() {
+    let file = |limit| {
+        let mut file = ServiceSettings::default();
+        let section = ConcurrencySettings { limit, ..ConcurrencySettings::default() };
+        file.concurrency_limits.insert("calls".into(), section);
+        file
+    };
+    for (edit, limit) in [(4, 8), (2, 2)] {
+        Sim::run(0, |rt| async move {
+            let limiter = builder(&Client::new(&rt), 8).build(&rt).unwrap();
+            limiter.prepare(&file(4), &file(edit), "calls").unwrap()();
+
+            assert!(matches!(limiter.acquire_many(limit + 1).await, Err(AcquireError::Weight(_))));
+            drop(limiter.acquire_many(limit).await.unwrap());
+            rt.sleep(ms(700)).await;
+        });
+    }
 }
 
 #[test]

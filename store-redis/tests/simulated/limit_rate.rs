@@ -7,7 +7,7 @@ use mtaio::keyed::{InUse, PerKey};
 use mtaio::limit::{AcquireError, Rate, RateSettings, TryAcquireError, acquire_all};
 use mtaio::monitor::Registry;
 use mtaio::policy::{Attempt, Policy};
-use mtaio::settings::ServiceSettings;
+use mtaio::settings::{Reload, ServiceSettings};
 use mtaio::time::Deadline;
 use mtaio::{Instant, Retryable, RuntimeExt};
 use mtaio_redis::limit::{Fallback, SharedRateLimiter, SharedRateLimiterBuilder};
@@ -165,6 +165,26 @@ fn a_rate_changes_while_it_is_in_use() {
         file.apply(&[("calls", &limiter)]).unwrap();
         assert!(matches!(limiter.acquire_many(4).await, Err(AcquireError::Weight(_))));
     });
+}
+
+#[test]
+fn a_reload_changes_only_the_edited_fields() {
+    let file = |(rate, burst)| {
+        let mut file = ServiceSettings::default();
+        file.rate_limits.insert("calls".into(), settings(rate, burst));
+        file
+    };
+    for (edit, (rate, burst)) in [((10, 4), (50, 8)), ((20, 4), (20, 8)), ((10, 6), (50, 6))] {
+        Sim::run(0, |rt| async move {
+            let limiter = builder(&Client::new(&rt), 50, 8).build(&rt).unwrap();
+            limiter.prepare(&file((10, 4)), &file(edit), "calls").unwrap()();
+
+            assert!(matches!(limiter.acquire_many(burst + 1).await, Err(AcquireError::Weight(_))));
+            limiter.acquire_many(burst).await.unwrap();
+            let count = admitted(&rt, &[limiter], Duration::from_secs(10)).await;
+            assert!(count.abs_diff(10 * rate) <= burst + 2, "{edit:?}: {count}");
+        });
+    }
 }
 
 #[test]
