@@ -21,6 +21,7 @@ in_virtual_time!(
     seeds = 5;
     every_kind_of_component_stays_until_its_last_clone_is_dropped,
     a_clone_of_a_field_keeps_its_key,
+    a_pair_that_is_created_while_its_shared_half_is_busy_stays_too,
     a_component_that_all_keys_share_keeps_none_of_them,
     new_settings_do_not_count_as_a_clone,
     policies_share_a_quota_from_another_map_however_long_it_is_idle,
@@ -109,7 +110,7 @@ async fn a_clone_of_a_field_keeps_its_key<R: Runtime>(rt: R) {
 
     impl InUse for Tenant {
         fn is_in_use(&self) -> bool {
-            self.shared.is_in_use() || self.own.is_in_use()
+            self.shared.is_in_use() | self.own.is_in_use()
         }
     }
 
@@ -118,6 +119,16 @@ async fn a_clone_of_a_field_keeps_its_key<R: Runtime>(rt: R) {
     assert_kept_by(&rt, tenant, |tenant| tenant.own.clone()).await;
     assert_kept_by(&rt, resource, |both| both.rate().clone()).await;
     assert_kept_by(&rt, |rt| Ok((breaker(rt)?, permits(rt)?)), |pair| pair.1.clone()).await;
+}
+
+async fn a_pair_that_is_created_while_its_shared_half_is_busy_stays_too<R: Runtime>(rt: R) {
+    let shared = ConcurrencyLimiter::new(&rt, 1).unwrap();
+    let permit = shared.try_acquire_owned().unwrap();
+    let parts = per_key(&rt, move |rt| Ok((shared.clone(), rate(rt)?)));
+    let _held = parts.get(&1).unwrap().1.clone();
+
+    drop(permit);
+    assert_eq!(left_after_idling(&rt, &parts).await, 1);
 }
 
 async fn a_component_that_all_keys_share_keeps_none_of_them<R: Runtime>(rt: R) {
