@@ -57,7 +57,8 @@ async fn each_attempt_is_charged_according_to_how_it_ends<R: Runtime>(rt: R) {
 
 async fn calls_that_are_cut_off_cannot_exceed_the_quota<R: Runtime>(rt: R) {
     // The policy's timeout ends each call, or else the caller's does.
-    for (own, callers) in [(5, 10), (10, 5)] {
+    for (own, callers, estimate, on_failure) in [(5, 10, 500, 0), (10, 5, 500, 0), (5, 10, 1, 500)]
+    {
         let policy =
             Policy::builder(&rt).cost_limit(&tokens(&rt)).timeout(ms(own)).build().unwrap();
         let started = AtomicU32::new(0);
@@ -66,7 +67,7 @@ async fn calls_that_are_cut_off_cannot_exceed_the_quota<R: Runtime>(rt: R) {
             pending::<Result<(), ()>>()
         };
         for _ in 0..100 {
-            let policy = policy.with_cost(&Cost::new(500));
+            let policy = policy.with_cost(&Cost::new(estimate).on_failure(on_failure));
             assert!(!matches!(timeout(&rt, ms(callers), policy.run(hang)).await, Ok(Ok(()))));
         }
         assert_eq!(started.into_inner(), 2);
