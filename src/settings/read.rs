@@ -1,6 +1,5 @@
 //! Reads settings files, coping with the ways editors save them.
 
-use std::borrow::Cow;
 use std::error::Error;
 use std::path::Path;
 use std::time::Duration;
@@ -14,26 +13,13 @@ const PAUSE: Duration = Duration::from_millis(10);
 /// Reads a file as UTF-8, unless a byte order mark says that it is UTF-16.
 pub(super) fn read(path: &Path) -> Result<String, AnyError> {
     let bytes = fs::read(path)?;
-    let (text, is_malformed) = decode(&bytes);
+    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(&bytes);
     if is_malformed {
         let valid = text.chars().take_while(|char| *char != char::REPLACEMENT_CHARACTER);
         let line = 1 + valid.filter(|char| *char == '\n').count();
         return Err(format!("line {line} is not UTF-8: save the file as UTF-8").into());
     }
     Ok(text.into_owned())
-}
-
-#[cfg(feature = "serde")]
-fn decode(bytes: &[u8]) -> (Cow<'_, str>, bool) {
-    let (text, _, is_malformed) = encoding_rs::UTF_8.decode(bytes);
-    (text, is_malformed)
-}
-
-/// The `serde` feature brings in the decoder for UTF-16.
-#[cfg(not(feature = "serde"))]
-fn decode(bytes: &[u8]) -> (Cow<'_, str>, bool) {
-    let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
-    (String::from_utf8_lossy(bytes), std::str::from_utf8(bytes).is_err())
 }
 
 /// The maximum number of rereads, which is low because they block the caller.
