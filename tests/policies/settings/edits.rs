@@ -22,6 +22,7 @@ in_virtual_time!(
     seeds = 2;
     a_cache_keeps_the_settings_that_code_gave,
     checks_that_start_after_an_edit_keep_them_too,
+    a_check_undoes_an_edit_that_only_a_manual_reload_saw,
     a_policy_keeps_what_was_applied_to_it,
     a_conflict_with_code_rejects_the_edit_until_it_is_resolved,
     every_kind_of_component_keeps_its_other_fields,
@@ -78,6 +79,18 @@ async fn checks_that_start_after_an_edit_keep_them_too<R: Runtime>(rt: R) {
         assert_eq!(prices.capacity(), 10);
         assert!(serves_stale(&rt, &prices).await);
     }
+}
+
+async fn a_check_undoes_an_edit_that_only_a_manual_reload_saw<R: Runtime>(rt: R) {
+    let service = Service::new(&caches(10, ""));
+    let prices = Arc::new(prices(&rt, &service));
+    let _task = service.file.reload_every(&rt, PERIOD, &[("prices", prices.clone())], drop);
+
+    service.write(&caches(20, ""));
+    assert!(service.file.reload(&[("prices", &*prices)]).unwrap());
+    service.write(&caches(10, r#", "time_to_idle": "1h""#));
+    rt.sleep(PERIOD + ms(100)).await;
+    assert_eq!(prices.capacity(), 10);
 }
 
 fn policies(mails: serde_json::Value) -> String {
