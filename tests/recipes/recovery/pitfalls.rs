@@ -57,6 +57,19 @@ fn a_busy_service_needs_the_aimd_rule_for_its_rate_to_regrow() {
     assert!(Recovery::within(&remedy, 3 * TARGET).seconds.is_some());
 }
 
+/// At five calls a second, the budget's minimum of ten retries a second is no limit.
+#[test]
+fn a_small_service_with_the_standard_retry_budget_needs_the_standard_breaker() {
+    let standard = Plan {
+        load_before: 63,
+        load_after: 63,
+        patience: 30 * SECOND,
+        timeouts: Timeouts::Unchanged,
+        ..SERVICE
+    };
+    assert_cures(Plan { has_breaker: false, ..standard }, standard);
+}
+
 /// A weak twin counts as a failure, since a pitfall can bring the twin down too.
 #[track_caller]
 fn assert_cures(pitfall: Plan, remedy: Plan) {
