@@ -155,6 +155,12 @@ impl Activity {
         self.state.lock().is_busy()
     }
 
+    /// The number of HTTP/2 requests in flight.
+    pub(super) fn streams(&self) -> usize {
+        let state = self.state.lock();
+        if state.status.protocol == Protocol::Http2 { state.requests } else { 0 }
+    }
+
     /// Whether closing the connection now could lose a response.
     pub(super) fn is_busy(&self) -> bool {
         let state = self.state.lock();

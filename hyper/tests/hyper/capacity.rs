@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use axum::Router;
+use axum::body::Body;
 use axum::routing::get;
 use bytes::Bytes;
 use futures_util::TryStreamExt;
 use futures_util::future::try_join_all;
-use futures_util::stream::FuturesUnordered;
+use futures_util::stream::{self, FuturesUnordered};
 use http::Version;
 use mtaio::monitor::Registry;
 use mtaio::time::timeout;
@@ -121,4 +122,23 @@ fn max_streams_bounds_unsent_responses() {
             Ok(())
         });
     }
+}
+
+#[test]
+fn the_first_connection_that_reaches_max_streams_causes_a_warning() {
+    simulate(3, async |net| {
+        let warnings = Recorder::warnings();
+        let _subscriber = set_subscriber(warnings.clone());
+        let quiet = get(async || Body::from_stream(stream::pending::<std::io::Result<Bytes>>()));
+        let router = Router::new().route("/", quiet);
+        let _api = Running::simulated(&net, "api", Server::builder(), router);
+
+        for (requests, served, warned) in [(199, 199, 0), (201, 200, 1), (201, 200, 1)] {
+            assert_eq!(unread_responses(&net.host("client"), requests).await?, served);
+            let fields = warnings.fields();
+            let count = fields.iter().filter(|field| field.contains("`max_streams`")).count();
+            assert_eq!(count, warned, "{fields:?}");
+        }
+        Ok(())
+    });
 }
