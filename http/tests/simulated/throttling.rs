@@ -47,6 +47,49 @@ fn one_tenants_quota_does_not_delay_the_others() {
     }
 }
 
+/// The standby serves nobody, but only because the first host serves the others.
+#[test]
+fn one_tenants_failovers_do_not_pause_a_standby() {
+    Sim::explore(Explore::new().seeds(0..10), |rt| async move {
+        let hosts = upstreams(&rt, &["http://a.test", "http://b.test"]);
+        let layer = ClientLayer::new(&rt).unwrap().upstream_endpoints(&hosts);
+        let client = layer.wrap(service_fn(|request| ready(respond(&request))));
+
+        for _ in 0..10 {
+            assert_eq!(client.send(get("/ada")).await.unwrap().status(), 429);
+            assert_eq!(client.send(get("/bob")).await.unwrap().status(), 200);
+            rt.sleep(seconds(2)).await;
+        }
+
+        let hosts = hosts.stats().endpoints;
+        assert_eq!(hosts[1].throttled, 10);
+        assert!(hosts.iter().all(|host| host.paused_for.is_none()), "{hosts:?}");
+    });
+}
+
+/// "Services that call services" sets `max_pause` for this reason.
+#[test]
+fn a_short_max_pause_keeps_the_load_spread_after_a_single_429() {
+    for (max_pause, expected) in [(seconds(60), 1), (ms(1), 4)] {
+        Sim::run(0, |rt| async move {
+            let urls = ["a", "b", "c", "d"].map(|name| format!("http://{name}.test"));
+            let hosts = Endpoints::least_busy(urls.map(|url| url.parse::<BaseUrl>().unwrap()));
+            let hosts = hosts.max_pause(max_pause).build(&rt).unwrap();
+            let layer = ClientLayer::new(&rt).unwrap().upstream_endpoints(&hosts);
+            let client = layer.wrap(service_fn(|request| ready(respond(&request))));
+
+            assert_eq!(client.send(get("/ada")).await.unwrap().status(), 429);
+            rt.sleep(seconds(2)).await;
+            for _ in 0..100 {
+                assert_eq!(client.send(get("/bob")).await.unwrap().status(), 200);
+            }
+
+            let hosts = hosts.stats().endpoints;
+            assert_eq!(hosts.iter().filter(|host| host.attempts > 1).count(), expected);
+        });
+    }
+}
+
 #[test]
 fn a_stream_that_has_begun_shows_that_its_host_serves_others() {
     Sim::run(0, |rt| async move {
