@@ -189,6 +189,22 @@ fn a_post_is_sent_again_after_a_refused_connection() {
     .unwrap();
 }
 
+#[test]
+fn an_error_of_reqwest_is_shown_without_the_key_in_its_url() {
+    mtaio_tokio::block_on(async |rt| {
+        let socket = refusing();
+        let url = format!("http://{}/rates?key=s3cret", socket.local_addr().unwrap());
+        let http = Convert::new(reqwest::Client::builder().no_proxy().build().unwrap());
+        let client = ClientLayer::new(&rt).unwrap().wrap(http);
+        let error = client.send(Request::get(url).body(Bytes::new()).unwrap()).await.unwrap_err();
+
+        let shown = format!("{error:#} {error:?} {error:#?} {}", mtaio::with_causes(&error));
+        assert!(shown.contains("error sending request") && !shown.contains("s3cret"), "{shown}");
+        assert!(error.inner().is_some_and(reqwest::Error::is_connect));
+    })
+    .unwrap();
+}
+
 /// Whether the server did not process the request: it refused the stream, or was shutting down.
 fn is_refused(error: &(dyn std::error::Error + 'static)) -> bool {
     let causes = std::iter::successors(Some(error), |error| error.source());
