@@ -33,7 +33,7 @@ fn client(rt: &Tokio, address: SocketAddr) -> Result<Client, Box<dyn Error>> {
 
 /// Serves on a free port. No request may take longer than 5 s.
 ///
-/// The callers are your own services. On a public port, add `ignore_callers()` to the layer.
+/// The callers are your own services. On a public port, call `ignore_callers()` instead.
 async fn serve(rt: &Tokio, service: Checked) -> Result<SocketAddr, Box<dyn Error>> {
     let listener = TcpListener::bind("127.0.0.1:0").await?;
     let address = listener.local_addr()?;
