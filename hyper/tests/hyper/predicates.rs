@@ -11,13 +11,14 @@ use axum::body::{Body, Bytes};
 use futures_util::future::pending;
 use futures_util::{FutureExt, stream};
 use http::{Method, Request};
-use mtaio::Retryable;
 use mtaio::policy::{CircuitBreaker, OnlyRetryable, Policy, PolicyError, PolicySettings};
 use mtaio::time::{Deadline, Elapsed};
+use mtaio::{Retryable, RuntimeExt};
 use mtaio_http::ClientLayer;
 use mtaio_http::client::ClientError;
 use mtaio_hyper::{Client, RequestError, Server};
 use mtaio_sim::net::{Host, Net};
+use tower::{Layer, ServiceExt, service_fn};
 
 use crate::common::*;
 
@@ -219,5 +220,20 @@ fn a_lost_post_is_not_retryable_after_a_predicate_has_returned_or_panicked() {
         assert!(catch_unwind(AssertUnwindSafe(|| call.now_or_never())).is_err());
         assert!(!error.is_retryable());
         Ok(())
+    });
+}
+
+/// `Oneshot` names the service's future, so the compiler must see through the boxed error's lifetime.
+#[test]
+fn a_breaker_layer_around_a_boxed_error_can_be_spawned() {
+    async fn find(_: u32) -> Result<(), BoxError> {
+        Err(mtaio::GiveUp::new("404").into())
+    }
+
+    mtaio_sim::Sim::run(0, async |rt| {
+        let breaker = CircuitBreaker::builder(&rt).build().unwrap();
+        let service = mtaio::policy::tower::breaker(&breaker).layer(service_fn(find));
+        rt.spawn(async move { service.oneshot(7).await.unwrap_err() }).await.unwrap();
+        assert_eq!((breaker.stats().calls, breaker.stats().failures), (1, 0));
     });
 }

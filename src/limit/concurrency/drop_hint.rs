@@ -1,4 +1,4 @@
-//! Tells concurrency limiters when the future that is being polled will be dropped.
+//! Tells concurrency limiters and breakers when the future that is being polled will be dropped.
 //!
 //! A cache's loader has no deadline, but it is dropped at its caller's. The hint never causes an
 //! error, which the cache would pass to the other callers of the key. Spawned tasks don't inherit it,
@@ -27,6 +27,13 @@ pub(crate) struct DropHint {
 }
 
 impl DropHint {
+    /// Returns when the future that is being polled will be dropped, if a load contains it.
+    #[cfg(feature = "policy")]
+    #[inline]
+    pub(crate) fn current() -> Option<Instant> {
+        current()
+    }
+
     /// For a future that will be dropped at the current deadline, or with the load that contains it.
     #[inline]
     pub(crate) fn at_deadline() -> Option<Self> {

@@ -45,12 +45,12 @@ fn invalid_stages_around_a_retry() {
         let breaker = CircuitBreaker::builder(&rt).build().unwrap();
         let permits = ConcurrencyLimiter::new(&rt, 1).unwrap();
         refused(
-            Policy::builder(&rt).breaker::<_, (), _>(&breaker).retry(retry()),
+            Policy::builder(&rt).breaker_with(&breaker, |(): &()| true).retry(retry()),
             "invalid `breaker`: outside `retry`, expected inside `retry`, where it sees each attempt",
         );
         refused(
             Policy::builder(&rt)
-                .breaker::<_, (), _>(&breaker)
+                .breaker_with(&breaker, |(): &()| true)
                 .concurrency_limit(&permits)
                 .retry(retry()),
             "invalid `breaker`: outside `retry`, expected inside `retry`, where it sees each attempt",
@@ -74,14 +74,14 @@ fn invalid_stages_around_a_retry() {
         built(
             Policy::builder(&rt)
                 .retry(retry())
-                .breaker::<_, (), _>(&breaker)
+                .breaker_with(&breaker, |(): &()| true)
                 .concurrency_limit(&permits),
         );
         built(
             Policy::builder(&rt)
                 .retry(retry())
                 .concurrency_limit(&permits)
-                .breaker::<_, (), _>(&breaker),
+                .breaker_with(&breaker, |(): &()| true),
         );
     });
 }
@@ -168,7 +168,7 @@ fn a_fallback_that_hides_failures() {
             (
                 "breaker",
                 Policy::builder(&rt)
-                    .breaker::<_, (), _>(&breaker)
+                    .breaker_with(&breaker, |(): &()| true)
                     .fallback(fallback())
                     .build()
                     .err(),
@@ -190,11 +190,15 @@ fn one_breaker_twice_and_no_weight() {
         let other = CircuitBreaker::builder(&rt).build().unwrap();
         refused(
             Policy::builder(&rt)
-                .breaker::<_, (), _>(&breaker)
-                .breaker::<_, (), _>(&breaker.clone()),
+                .breaker_with(&breaker, |(): &()| true)
+                .breaker_with(&breaker.clone(), |(): &()| true),
             "invalid `breaker`: the same as one outside of it, expected each breaker once",
         );
-        built(Policy::builder(&rt).breaker::<_, (), _>(&breaker).breaker::<_, (), _>(&other));
+        built(
+            Policy::builder(&rt)
+                .breaker_with(&breaker, |(): &()| true)
+                .breaker_with(&other, |(): &()| true),
+        );
 
         let permits = ConcurrencyLimiter::new(&rt, 1).unwrap();
         refused(

@@ -140,7 +140,7 @@ async fn invalid_stage_orders_are_rejected<R: Runtime>(rt: R) {
     let breaker = CircuitBreaker::builder(&rt).build().expect("valid settings");
     let hedge = Hedge::after(ms(5)).expect("valid settings");
     let refused = [
-        builder().breaker::<_, (), _>(&breaker).cache(&cache).build().map(drop),
+        builder().breaker_with(&breaker, |(): &()| true).cache(&cache).build().map(drop),
         builder().hedge(hedge).cache(&cache).build().map(drop),
         builder().cache(&cache).fallback(Fallback::value(0)).build().map(drop),
         builder().cache(&cache).cache(&cache).build().map(drop),
@@ -148,7 +148,7 @@ async fn invalid_stage_orders_are_rejected<R: Runtime>(rt: R) {
     let fields =
         refused.map(|refused| refused.expect_err("the setting should be rejected").field());
     assert_eq!(fields, ["breaker", "hedge", "fallback", "cache"]);
-    assert!(builder().cache(&cache).breaker::<_, (), _>(&breaker).build().is_ok());
+    assert!(builder().cache(&cache).breaker_with(&breaker, |(): &()| true).build().is_ok());
 }
 
 on_every_runtime!(

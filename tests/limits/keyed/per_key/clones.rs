@@ -90,8 +90,9 @@ async fn every_kind_of_component_stays_until_its_last_clone_is_dropped<R: Runtim
 
     assert_kept_by(&rt, |rt| Policy::builder(rt).rate_limit(&rate(rt)?).build(), Clone::clone)
         .await;
-    assert_kept_by(&rt, |rt| Policy::builder(rt).breaker(&breaker(rt)?).build(), Clone::clone)
-        .await;
+    let guarded =
+        |rt: &DynRuntime| Policy::builder(rt).breaker_with(&breaker(rt)?, |(): &()| true).build();
+    assert_kept_by(&rt, guarded, Clone::clone).await;
     let fixed = |rt: &DynRuntime| Policy::builder(rt).concurrency_limit(&permits(rt)?).build();
     assert_kept_by(&rt, fixed, Clone::clone).await;
     let adapting = |rt: &DynRuntime| Policy::builder(rt).concurrency_limit(&adaptive(rt)?).build();

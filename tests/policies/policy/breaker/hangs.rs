@@ -4,6 +4,7 @@ use std::future::pending;
 use std::sync::Arc;
 
 use futures::future::join_all;
+use mtaio::cache::TtlCache;
 use mtaio::limit::ConcurrencyLimiter;
 use mtaio::policy::{
     Attempt, BreakerState, CircuitBreaker, DynPolicy, Endpoints, Hedge, Policy, PolicySettings,
@@ -29,11 +30,17 @@ fn policies(rt: &impl Runtime) -> Vec<Stored> {
     let settings = |deadline| PolicySettings { deadline, timeout: None, ..Default::default() };
     let own = Policy::builder(rt).settings(&settings(Some(ms(100))), UnlessPermanent).unwrap();
     let outer = deadline().settings(&settings(None), UnlessPermanent).unwrap();
+    let shared = breaker(rt);
+    let extra = PolicySettings { breaker: None, ..settings(Some(ms(100))) };
+    let extra = Policy::builder(rt)
+        .settings_with(&extra, UnlessPermanent, |attempt| attempt.breaker(&shared))
+        .unwrap();
     vec![
         deadline().breaker(&breaker(rt)).build().unwrap().into_dyn(),
         deadline().retry(Retry::default()).breaker(&breaker(rt)).build().unwrap().into_dyn(),
         own.build().unwrap().into_dyn(),
         outer.build().unwrap().into_dyn(),
+        extra.build().unwrap().into_dyn(),
     ]
 }
 
@@ -50,6 +57,23 @@ async fn calls_that_miss_the_policys_deadline_open_the_breaker<R: Runtime>(rt: R
         }
         assert_eq!(policy.breaker_stats().unwrap().state, BreakerState::Closed);
     }
+}
+
+async fn a_missed_deadline_counts_behind_a_cache_stage<R: Runtime>(rt: R) {
+    let cache = || Arc::new(TtlCache::<u32, u32>::builder(100).build(&rt).unwrap());
+    let breaker = breaker(&rt);
+    let policy = Policy::builder(&rt).deadline(ms(100)).cache(&cache()).breaker(&breaker);
+    let policy = policy.build().unwrap();
+    let call = |key: &'static u32| policy.run_for(key, |_| pending::<Result<u32, String>>());
+
+    // A caller's shorter deadline doesn't count, even if it comes through another cache's load.
+    Deadline::after(&rt, ms(80)).attach(call(&1)).await.unwrap_err();
+    let outer = cache();
+    Deadline::after(&rt, ms(80)).attach(outer.get_or_load(&2, || call(&2))).await.unwrap_err();
+    assert_eq!(breaker.stats().calls, 0);
+
+    call(&3).await.unwrap_err();
+    assert_eq!(breaker.stats().failures, 1);
 }
 
 async fn a_deadline_counts_if_it_ends_an_inner_timeout<R: Runtime>(rt: R) {
@@ -152,6 +176,7 @@ on_every_runtime!(seeds = 5; an_idle_breaker_is_half_open_once_it_would_admit_a_
 in_virtual_time!(
     seeds = 20;
     calls_that_miss_the_policys_deadline_open_the_breaker,
+    a_missed_deadline_counts_behind_a_cache_stage,
     a_deadline_counts_if_it_ends_an_inner_timeout,
     a_callers_shorter_deadline_or_cancellation_does_not_count,
     a_call_that_queued_for_most_of_the_deadline_does_not_count,
