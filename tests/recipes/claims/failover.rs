@@ -15,7 +15,7 @@ fn classifying_policy(rt: &Sim) -> DynPolicy<anyhow::Error> {
 }
 
 #[test]
-fn a_permanent_error_spares_the_endpoint_only_if_the_retry_has_a_classifier() {
+fn a_permanent_error_spares_the_endpoint_unless_the_retry_takes_any_error() {
     Sim::run(0, async |rt| {
         let plain = Policy::builder(&rt)
             .retry(Retry::builder().any_error().build().unwrap())
