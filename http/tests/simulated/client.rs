@@ -450,7 +450,7 @@ fn a_reload_changes_only_the_edited_fields_of_a_client() {
 
         let start = rt.now();
         let hung = tower::service_fn(|_: Request<Body>| {
-            std::future::pending::<std::io::Result<Response<Body>>>()
+            std::future::pending::<io::Result<Response<Body>>>()
         });
         layer.layer(hung).send(get()).await.unwrap_err();
         assert_eq!(rt.now() - start, ms(2_000));

@@ -345,9 +345,10 @@ async fn all_items_of_a_failed_batch_are_retried<R: Runtime>(rt: R) {
     assert_eq!((refused.end, refused.taken), (RunEnd::Failed, 0));
     let error = refused.into_result().expect_err("the setting should be rejected");
     assert!(matches!(error, ServeError::Refused(_)), "{error}");
-    // Converts as `?` would, although the stages' `String` is not an `Error`.
-    let error: Box<dyn Error + Send + Sync> = error.into();
-    assert!(error.to_string().contains("without a time limit"), "{error}");
+    // The stages' `String` is not an `Error`.
+    let error: Box<dyn Error + Send + Sync> = error.into_std().into();
+    let text = mtaio::error::with_causes(&*error).to_string();
+    assert!(text.contains("without a time limit"), "{text}");
 
     let batches = pipeline::<String>().batch(Batch::size(4).within(ms(3)), add);
     let report = batches.build().expect("valid settings").serve(&rt, &queue).await;
