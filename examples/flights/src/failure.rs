@@ -42,7 +42,7 @@ pub enum Failure {
     /// A malformed row, which does not end the run.
     #[error(transparent)]
     Malformed(#[from] Arc<Malformed>),
-    #[error("a lookup failed: {0}")]
+    #[error("a lookup failed: {0:#}")]
     Lookup(#[from] LookupError),
     #[error("a lookup panicked")]
     LookupPanicked,
