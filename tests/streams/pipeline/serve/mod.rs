@@ -347,7 +347,7 @@ async fn all_items_of_a_failed_batch_are_retried<R: Runtime>(rt: R) {
     assert!(matches!(error, ServeError::Refused(_)), "{error}");
     // The stages' `String` is not an `Error`.
     let error: Box<dyn Error + Send + Sync> = error.into_std().into();
-    let text = mtaio::error::with_causes(&*error).to_string();
+    let text = mtaio::with_causes(&*error).to_string();
     assert!(text.contains("without a time limit"), "{text}");
 
     let batches = pipeline::<String>().batch(Batch::size(4).within(ms(3)), add);
