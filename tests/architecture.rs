@@ -28,6 +28,7 @@ const CORE: Order = &[
     &["monitor"],
     &["lease"],
     &["error"],
+    &["guide"],
 ];
 
 const JOBS: Order = &[
@@ -291,6 +292,8 @@ fn documented_modules() -> Vec<String> {
     let items = source.split(';').filter_map(|item| item.split_once("\npub mod "));
     let documented = items.filter(|(attributes, _)| !attributes.contains("\n#[doc(hidden)]"));
     let mut names: Vec<_> = documented.map(|(_, name)| name.to_owned()).collect();
+    // The guide has no code. Its programs are doctests.
+    names.retain(|name| name != "guide");
     names.sort();
     names
 }

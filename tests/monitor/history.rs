@@ -214,9 +214,9 @@ fn a_series_that_has_just_appeared_goes_before_one_that_was_refused() {
 #[test]
 fn a_full_history_is_healthy_if_no_rule_misses_a_series() {
     sim(|rt| async move {
-        let registry = Registry::with_max_series(10_000).unwrap();
+        let registry = Registry::with_max_series(20_000).unwrap();
         let levels = registry.gauges("level", "Levels.", ["of"]).unwrap();
-        (0..5_400).for_each(|of| levels.with([of.to_string().as_str()]).set(0.0));
+        (0..10_400).for_each(|of| levels.with([of.to_string().as_str()]).set(0.0));
 
         let fitting = Signal::increase("level", SECOND * 5).having("of", "999");
         for signal in [None, Some(Signal::value("level")), Some(fitting)] {

@@ -10,6 +10,7 @@ use mtaio_runtime::Runtime;
 use mtaio_sim::redis::{Redis, Reply};
 use mtaio_sim::{Cancel, Explore, Faults, Schedule, Sim};
 use mtaio_test::ms;
+use smol::lock::Semaphore;
 
 const FAULTS: Faults = Faults::new().spurious_polls(0.1).late_timers(ms(3));
 
@@ -123,5 +124,43 @@ impl ScriptNode for Client {
         _arguments: &'a [&'a [u8]],
     ) -> NodeFuture<'a, Vec<Vec<u8>>> {
         unreachable!("limits and leases only run scripts that return numbers")
+    }
+}
+
+/// A client whose replies arrive in order, and never within the first poll.
+#[derive(Clone)]
+pub(crate) struct Connection {
+    client: Client,
+    turn: Arc<Semaphore>,
+}
+
+impl Connection {
+    pub(crate) fn new(client: &Client) -> Self {
+        Self { client: client.clone(), turn: Arc::new(Semaphore::new(1)) }
+    }
+}
+
+impl ScriptNode for Connection {
+    fn run_script<'a>(
+        &'a self,
+        script: &'a Script,
+        key: &'a [u8],
+        arguments: &'a [&'a [u8]],
+    ) -> NodeFuture<'a, Vec<i64>> {
+        Box::pin(async move {
+            let _turn = self.turn.acquire().await;
+            let reply = self.client.run_script(script, key, arguments).await;
+            smol::future::yield_now().await;
+            reply
+        })
+    }
+
+    fn run_text_script<'a>(
+        &'a self,
+        _: &'a Script,
+        _keys: &'a [&'a [u8]],
+        _arguments: &'a [&'a [u8]],
+    ) -> NodeFuture<'a, Vec<Vec<u8>>> {
+        unreachable!("limits only run scripts that return numbers")
     }
 }

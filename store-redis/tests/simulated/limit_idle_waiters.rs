@@ -7,19 +7,16 @@ use std::task::{Context, Wake, Waker};
 
 use futures_util::future::{BoxFuture, join, join_all};
 use futures_util::{FutureExt, StreamExt as _, stream};
-use mtaio::cache::NodeFuture;
 use mtaio::limit::{AcquireError, Rate};
 use mtaio::time::{Deadline, timeout};
 use mtaio::{Instant, Runtime, RuntimeExt, StreamExt as _, TaskName};
 use mtaio_redis::limit::{
     SharedConcurrencyLimiter, SharedLimitStats, SharedPermit, SharedRateLimiter,
 };
-use mtaio_redis::{Script, ScriptNode};
 use mtaio_sim::{Cancel, Explore, Sim};
 use mtaio_test::{Hooked, Hooks, Rng, ms};
-use smol::lock::Semaphore;
 
-use super::limit_client::{Client, Condition, explore_seeds};
+use super::limit_client::{Client, Condition, Connection, explore_seeds};
 use crate::common::limits::buffered_loops_finish;
 
 const SEEDS: u64 = 5;
@@ -35,7 +32,7 @@ enum Limiter {
 impl Limiter {
     fn rate(rt: &impl Runtime, client: &Client, per_second: u32, burst: u32) -> Self {
         let rate = Rate::per_second(per_second).unwrap();
-        let node = Connection { client: client.clone(), turn: Arc::new(Semaphore::new(1)) };
+        let node = Connection::new(client);
         Self::Rate(SharedRateLimiter::builder(&node, "calls", rate, burst).build(rt).unwrap())
     }
 
@@ -74,38 +71,6 @@ impl Limiter {
             Self::Rate(limiter) => limiter.stats(),
             Self::Permits(limiter) => limiter.stats(),
         }
-    }
-}
-
-/// A client whose replies arrive in order, and never within the first poll.
-#[derive(Clone)]
-struct Connection {
-    client: Client,
-    turn: Arc<Semaphore>,
-}
-
-impl ScriptNode for Connection {
-    fn run_script<'a>(
-        &'a self,
-        script: &'a Script,
-        key: &'a [u8],
-        arguments: &'a [&'a [u8]],
-    ) -> NodeFuture<'a, Vec<i64>> {
-        Box::pin(async move {
-            let _turn = self.turn.acquire().await;
-            let reply = self.client.run_script(script, key, arguments).await;
-            smol::future::yield_now().await;
-            reply
-        })
-    }
-
-    fn run_text_script<'a>(
-        &'a self,
-        _: &'a Script,
-        _keys: &'a [&'a [u8]],
-        _arguments: &'a [&'a [u8]],
-    ) -> NodeFuture<'a, Vec<Vec<u8>>> {
-        unreachable!("limits only run scripts that return numbers")
     }
 }
 
