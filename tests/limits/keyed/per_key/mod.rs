@@ -5,3 +5,4 @@ mod lookups;
 mod quotas;
 mod reload;
 mod sharing;
+mod unsaved;
