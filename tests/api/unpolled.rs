@@ -229,6 +229,7 @@ async fn batch_writers(rt: DynRuntime) {
 
     Sweep::new(rt, LONG)
         .with("BatchWriter::put", full, async |it| it.put(1).await)
+        .with("BatchWriter::write", full, async |it| it.write(1, 2 * LONG).await)
         .with("BatchWriter::flush", full, async |it| it.flush(2 * LONG).await)
         .with("BatchWriter::shutdown", full, async |it| it.shutdown(2 * LONG).await)
         .run()

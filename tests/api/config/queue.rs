@@ -17,8 +17,9 @@ pub(crate) fn refuse(rt: &Sim, table: &mut Table) {
     });
     let bounded = "a smaller size, or `max_pending` or `max_pending_weight` to be set too";
     table.each("queue::BatchWriter::builder", "max_size", [usize::MAX], bounded, |n| {
-        build(BatchWriter::builder(rt, n).max_weight(1_000, |_| 1))
+        build(BatchWriter::builder(rt, n))
     });
+    build(BatchWriter::builder(rt, usize::MAX).max_weight(1_000, |_| 1)).unwrap();
     for of in ["queue::BatchWriterBuilder::max_pending", "queue::BatchWriterBuilder::build"] {
         table.each(of, "max_pending", [0_usize], SOME, |n| build(builder().max_pending(n)));
     }

@@ -86,13 +86,15 @@ fn errors_without_an_inner_one() {
 }
 
 #[test]
-fn a_flush_error_is_retryable_until_items_are_lost() {
+fn a_writers_errors_are_retryable_until_items_are_lost() {
     Sim::run(0, async |rt| {
         let write = async |_: Vec<u32>| Err::<(), _>("down");
         let writer = BatchWriter::builder(&rt, 1).build(write, |_| false).unwrap();
         writer.try_put(1).unwrap();
         kept(writer.flush(Duration::from_secs(1)).await.unwrap_err(), true);
+        kept(writer.write(2, Duration::from_secs(1)).await.unwrap_err(), true);
         kept(writer.shutdown(Duration::from_secs(1)).await.unwrap_err(), false);
+        kept(writer.write(3, Duration::from_secs(1)).await.unwrap_err(), false);
     });
 }
 

@@ -175,6 +175,7 @@ async fn debouncer(rt: Tokio) {
 async fn batch_writer(rt: Tokio) {
     let writer = BatchWriter::builder(&rt, 1).build(|_: Vec<u32>| call(), |_| false).unwrap();
     writer.put(1).await.unwrap();
+    writer.write(2, MINUTE).await.unwrap();
     writer.shutdown(MINUTE).await.unwrap();
 }
 

@@ -67,6 +67,65 @@ fn each_flush_covers_its_own_put() {
 }
 
 #[test]
+fn each_write_returns_once_its_own_item_is_written() {
+    check(async |rt| {
+        let sink = Sink::default();
+        let writer = sink.writer(builder(&rt, 9).max_pending(1))?;
+
+        on_threads([1, 2], async |item| {
+            writer.write(item, NEVER).await.unwrap();
+            assert_ne!(sink.sum() & item, 0);
+        });
+        writer.shutdown(NEVER).await?;
+        Ok(())
+    });
+}
+
+#[test]
+fn a_write_during_a_shutdown_is_written_or_rejected() {
+    check(async |rt| {
+        let sink = Sink::default();
+        let writer = sink.writer(builder(&rt, 2).max_pending(1))?;
+        writer.try_put(1)?;
+
+        let (written, result) = race!(writer.write(2, NEVER).await, writer.shutdown(NEVER).await);
+        result?;
+        let outcome = (written.map_err(|error| error.was_sent()), sink.sum());
+        assert!(matches!(outcome, (Ok(()), 3) | (Err(false), 1)));
+        Ok(())
+    });
+}
+
+#[test]
+fn a_cancelled_write_is_written_or_withdrawn_and_passes_its_room_on() {
+    check(async |rt| {
+        let sink = Sink::default();
+        let writer = sink.writer(builder(&rt, 1).max_pending(1))?;
+
+        let (_, written) =
+            race!(writer.write(1, NEVER).now_or_never(), writer.write(2, NEVER).await);
+        written?;
+        writer.shutdown(NEVER).await?;
+        assert!(matches!((sink.sum(), writer.stats().rejected), (3, 0) | (2, 1)));
+        Ok(())
+    });
+}
+
+#[test]
+fn only_the_write_of_an_invalid_item_fails() {
+    check(async |rt| {
+        let write = async |items: Vec<u32>| if items.contains(&1) { Err("bad") } else { Ok(()) };
+        let writer = builder(&rt, 2).build(write, |_| true)?;
+
+        let (invalid, valid) = race!(writer.write(1, NEVER).await, writer.write(2, NEVER).await);
+        assert!(invalid.is_err_and(|error| error.is_invalid()));
+        valid?;
+        writer.shutdown(NEVER).await?;
+        Ok(())
+    });
+}
+
+#[test]
 fn a_cancelled_put_passes_its_room_on() {
     check(async |rt| {
         let sink = Sink::default();

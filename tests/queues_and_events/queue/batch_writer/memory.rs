@@ -1,5 +1,7 @@
 //! The memory that a writer keeps after a peak, and how its time grows with the work.
 
+use std::sync::Arc;
+
 use allocation_counter::measure;
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
@@ -8,7 +10,7 @@ use mtaio_sim::Sim;
 use mtaio_test::grows_with_the_work;
 use mtaio_tokio::Tokio;
 
-use super::HOUR;
+use super::{HOUR, SECOND};
 
 const BACKLOG: usize = 200_000;
 
@@ -42,17 +44,33 @@ fn a_writer_frees_the_memory_of_a_backlog() {
 }
 
 #[test]
-fn many_waiting_puts_and_flushes_take_linear_time() {
-    grows_with_the_work("callers that put and flush", |callers| {
+fn many_waiting_puts_writes_and_flushes_take_linear_time() {
+    grows_with_the_work("callers that put, write and flush", |callers| {
         Sim::run(0, async |rt| {
             let writer = writer(&rt, 2, callers / 2);
             let request = async |item| {
                 writer.put(item).await.unwrap();
                 writer.flush(HOUR).await.unwrap();
+                writer.write(item, HOUR).await.unwrap();
             };
             let requests = FuturesUnordered::from_iter((0..callers as u64).map(request));
             assert_eq!(requests.count().await, callers);
             writer.shutdown(HOUR).await.unwrap();
         });
+    });
+}
+
+#[test]
+fn writes_that_time_out_in_an_outage_leave_nothing_behind() {
+    Sim::run(0, async |rt| {
+        let fail = async |_: Vec<Arc<()>>| Err::<(), _>("down");
+        let writer = BatchWriter::builder(&rt, 2).max_pending(5).build(fail, |_| false).unwrap();
+        let item = Arc::new(());
+        for _ in 0..100 {
+            join_all((0..10).map(|_| writer.write(Arc::clone(&item), SECOND))).await;
+        }
+
+        assert_eq!((writer.stats().pending, Arc::strong_count(&item)), (2, 3));
+        writer.shutdown(SECOND).await.unwrap();
     });
 }

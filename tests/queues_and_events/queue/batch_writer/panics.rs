@@ -173,7 +173,8 @@ fn panics_in_destructors_are_contained() {
             let _cancelled = Bomb("a call, on purpose");
             pending().await
         };
-        let writer = BatchWriter::builder(&rt, 2).build(write, |_| false).unwrap();
+        let builder = BatchWriter::builder(&rt, 2).timeout(40 * SECOND);
+        let writer = builder.build(write, |_| false).unwrap();
         for _ in 0..3 {
             writer.try_put(Arc::new(Bomb("an item, on purpose"))).unwrap();
         }
