@@ -60,6 +60,7 @@ impl Client {
         let rt = DynRuntime::new(rt);
         let events = BatchWriter::builder(&rt, batch_size)
             .name("analytics")
+            .max_weight(1_000_000, String::len)
             .build(post_events, |error| matches!(error, ApiError::Status(400 | 413 | 422)))
             .map_err(|error| Error::Settings(error.to_string()))?;
 

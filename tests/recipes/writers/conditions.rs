@@ -85,7 +85,7 @@ impl<T> Recipe<'_, T> {
             }
 
             SINK.recover();
-            sleep(3 * MINUTE).await;
+            sleep(7 * MINUTE).await; // The longest timeout, and a backoff.
             assert_eq!(writer.stats().pending, 0, "after {fault:?}");
             assert_stored(0..first + 120);
         }

@@ -16,8 +16,10 @@ enum Work {
     Burst(u64),
     /// Puts an event each second, for this many seconds.
     Steady(u64),
-    /// Puts an invalid event, and three more after its batch.
+    /// Puts an invalid event, and three more in its batch.
     Invalid,
+    /// Puts events of 0.5 MB without a pause.
+    Large,
 }
 
 thread_local!(static WORK: Cell<Work> = const { Cell::new(Work::Example) });
@@ -36,9 +38,11 @@ async fn work(events: &BatchWriter<String>) -> anyhow::Result<()> {
         Work::Steady(count) => (count, Some(SECOND)),
         Work::Invalid => {
             events.try_put(String::new())?;
-            sleep(2 * SECOND).await;
             (3, None)
         }
+        Work::Large => loop {
+            events.try_put(" ".repeat(500_000))?;
+        },
     };
     for number in 0..count {
         events.try_put(number.to_string())?;
@@ -98,9 +102,16 @@ async fn a_service_loses_nothing_in_outages_of_nine_minutes_or_in_hangs() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_invalid_event_delays_no_later_batch_and_fails_the_exit() {
+async fn an_invalid_event_costs_no_other_and_fails_the_exit() {
     WORK.set(Work::Invalid);
     let error = finish(main()).await.unwrap_err();
     assert!(format!("{error:#}").contains("rejected an invalid event"), "{error:#}");
     assert_stored(0..3);
+}
+
+#[tokio::test(start_paused = true)]
+async fn large_events_fill_the_writer_at_64_mb() {
+    WORK.set(Work::Large);
+    finish(main()).await.unwrap_err();
+    assert_eq!(SINK.succeeded(), [2; 64]);
 }

@@ -12,6 +12,8 @@ recipe!("docs/components/background_writes.md#an-http-api");
 thread_local! {
     /// The status of every response, and whether it has a `Retry-After`.
     static FORCED: Cell<Option<(u16, bool)>> = const { Cell::new(None) };
+    /// The most lines that a proxy passes on.
+    static MAX_LINES: Cell<usize> = const { Cell::new(500) };
 }
 
 /// Replaces reqwest's client with an API that stores the first number of each line.
@@ -20,7 +22,7 @@ mod reqwest {
     pub(super) use reqwest::{Response, Url, redirect};
 
     use super::super::conditions::write;
-    use super::FORCED;
+    use super::{FORCED, MAX_LINES};
 
     #[derive(Debug, thiserror::Error)]
     #[error("error sending request")]
@@ -65,7 +67,7 @@ mod reqwest {
             let lines = Vec::from_iter(self.0.lines().filter_map(first_number));
             let (status, retry_after) = if let Some((status, is_paused)) = FORCED.get() {
                 (status, is_paused.then_some(60))
-            } else if self.0.lines().count() > 500 || self.0.len() > 1_000_000 {
+            } else if self.0.lines().count() > MAX_LINES.get() || self.0.len() > 1_000_000 {
                 (413, None)
             } else if let Err(error) = write(lines).await {
                 let delay = error.downcast_ref().and_then(RetryAfter::retry_after);
@@ -110,19 +112,28 @@ async fn it_survives_the_usual_faults() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_the_statuses_of_invalid_items_discard_a_batch() {
-    let events = start();
+async fn only_the_statuses_of_invalid_items_discard_and_never_with_a_retry_after() {
     let statuses = [301, 400, 401, 403, 404, 408, 413, 422, 429, 500, 503];
     for (status, is_paused) in statuses.into_iter().flat_map(|code| [(code, false), (code, true)]) {
-        let mark = events.mark();
+        let events = start();
         FORCED.set(Some((status, is_paused)));
         track(&events, "1", "click");
-        sleep(2 * MINUTE).await;
+        sleep(20 * MINUTE).await;
 
         FORCED.set(None);
-        let is_written = events.flush_since(mark, 2 * MINUTE).await.is_ok();
-        assert_eq!(is_written, ![400, 413, 422].contains(&status), "{status}, {is_paused}");
+        let is_discarded = events.shutdown(2 * MINUTE).await.is_err();
+        let is_invalid = [400, 413, 422].contains(&status) && !is_paused;
+        assert_eq!(is_discarded, is_invalid, "{status}, {is_paused}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_proxy_that_refuses_the_large_batches_of_a_backlog_costs_nothing() {
+    MAX_LINES.set(20);
+    let events = start();
+    (0..3_000).for_each(|id| track(&events, &id.to_string(), "click"));
+    events.shutdown(SECOND).await.unwrap();
+    assert_stored(0..3_000);
 }
 
 #[tokio::test(start_paused = true)]
@@ -142,14 +153,14 @@ async fn large_events_stay_within_the_limits_of_the_memory_and_of_the_api() {
     let events = start();
     SINK.start_incident(Fault::Fail);
     let accepted = (0..).take_while(|id| events.try_put(line(*id, 400_000)).is_ok()).count();
-    assert_eq!(accepted, 80, "32 MB should fill the writer");
-    track(&events, "80", "click");
+    assert_eq!(accepted, 160, "64 MB should fill the writer");
+    track(&events, "160", "click");
     assert_eq!(events.stats().rejected, 2);
     sleep(MINUTE).await;
 
     SINK.recover();
     events.shutdown(SECOND).await.unwrap();
-    assert_stored(0..80);
+    assert_stored(0..160);
 }
 
 #[tokio::test(start_paused = true)]

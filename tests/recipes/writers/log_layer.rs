@@ -56,7 +56,8 @@ fn log_writer(rt: &Tokio) -> anyhow::Result<BatchWriter<String>> {
         tracing::info!(target: "rustls::client", "resuming a session");
         SINK.write(lines.len() as u64, || SHIPPED.with_borrow_mut(|all| all.extend(lines))).await
     };
-    let logging = || BatchWriter::builder(rt, 500).name("logs").build(upload, |_| false);
+    let is_invalid = |error: &anyhow::Error| mtaio::GiveUp::is_in(error.as_ref());
+    let logging = || BatchWriter::builder(rt, 500).name("logs").build(upload, is_invalid);
     Ok(WRITER.take().map_or_else(logging, Ok)?)
 }
 

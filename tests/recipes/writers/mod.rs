@@ -3,7 +3,6 @@
 mod command_line;
 mod conditions;
 mod first_program;
-mod halving;
 mod http_api;
 mod http_sockets;
 mod log_layer;

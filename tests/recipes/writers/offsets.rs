@@ -6,7 +6,7 @@ use std::ops::Range;
 use mtaio_tokio::Tokio;
 use tokio::time::sleep;
 
-use super::conditions::{SINK, stored, write};
+use super::conditions::{SINK, assert_stored, stored, write};
 use crate::support::callers::{leave_at, with_deadline};
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
@@ -14,30 +14,41 @@ recipe!("docs/components/background_writes.md#waiting-until-items-are-written", 
 
 const BROKER: Service = Service("the broker");
 
-thread_local!(static COMMITTED: Cell<u64> = const { Cell::new(0) });
+thread_local! {
+    static COMMITTED: Cell<u64> = const { Cell::new(0) };
+    static INVALID: Cell<Option<u64>> = const { Cell::new(None) };
+}
 
 async fn commit_offset(end: u64) -> anyhow::Result<()> {
-    assert_eq!(
-        stored().iter().filter(|row| **row < end).count() as u64,
-        end,
-        "committed too early"
-    );
+    let stored = stored();
+    let is_done = |row| stored.contains(&row) || INVALID.get() == Some(row);
+    assert!((0..end).all(is_done), "committed too early");
     BROKER.write(end, move || COMMITTED.set(end)).await
 }
 
-/// It is smaller than one read, so that puts have to wait.
+#[derive(Debug, thiserror::Error)]
+#[error("a row is invalid")]
+struct InvalidRow;
+
+async fn insert(rows: Vec<String>) -> anyhow::Result<()> {
+    let rows = Vec::from_iter(rows.iter().map(|row| row.parse().unwrap()));
+    anyhow::ensure!(INVALID.get().is_none_or(|row| !rows.contains(&row)), InvalidRow);
+    write(rows).await
+}
+
+/// It is smaller than one read, so that writes have to wait for room.
 fn start() -> BatchWriter<String> {
-    let insert = |rows: Vec<String>| write(rows.iter().map(|row| row.parse().unwrap()).collect());
     let writer = BatchWriter::builder(&Tokio::current().unwrap(), 4).max_pending(8);
-    writer.build(insert, |_| false).unwrap()
+    writer.build(insert, anyhow::Error::is::<InvalidRow>).unwrap()
 }
 
 async fn consume(rows: &BatchWriter<String>, offsets: Range<u64>) -> anyhow::Result<()> {
-    store(rows, offsets.clone().map(|offset| offset.to_string()).collect(), offsets.end).await
+    let records = Vec::from_iter(offsets.clone().map(|offset| offset.to_string()));
+    store(rows, &records, offsets.end).await
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_offset_is_committed_only_after_its_rows_and_the_consumer_carries_on_after_a_loss() {
+async fn an_offset_is_committed_only_after_its_rows_and_the_consumer_carries_on_after_an_error() {
     let rows = start();
     for fault in [Fault::Reject, Fault::Fail, Fault::Hang].repeat(2) {
         let read = COMMITTED.get()..COMMITTED.get() + 6;
@@ -49,7 +60,8 @@ async fn an_offset_is_committed_only_after_its_rows_and_the_consumer_carries_on_
         finish(consume(&rows, read.clone())).await.unwrap();
         assert_eq!(COMMITTED.get(), read.end, "after {fault:?}");
     }
-    assert!(rows.flush(SECOND).await.is_err(), "the page says that `flush` never recovers");
+    assert_stored(0..36);
+    rows.shutdown(SECOND).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -59,7 +71,7 @@ async fn a_consumer_waits_through_an_outage_and_stores_each_row_once() {
         let first = COMMITTED.get();
         SINK.start_incident(fault);
         let outage = async {
-            sleep(5 * MINUTE).await;
+            sleep(3 * MINUTE).await;
             SINK.recover();
         };
         futures::join!(finish(consume(&rows, first..first + 6)), outage).0.unwrap();
@@ -78,17 +90,18 @@ async fn a_shutdown_beside_the_consumer_ends_it_and_commits_only_what_was_writte
         };
         let both = async { futures::join!(consume(&rows, 0..6), stop) };
         let (consumed, stopped) = tokio::time::timeout(7 * SECOND, both).await.unwrap();
-        assert_eq!([consumed.is_ok(), stopped.is_ok()], [committed > 0; 2], "during {fault:?}");
+        stopped.expect("the consumer should report its own losses");
+        assert_eq!(consumed.is_ok(), committed > 0, "during {fault:?}");
         assert_eq!(COMMITTED.get(), committed);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_batch_that_is_discarded_while_the_puts_still_wait_prevents_the_commit() {
-    let rows = start();
-    SINK.inject(Fault::Reject, 1..=1);
-    finish(consume(&rows, 0..40)).await.unwrap_err();
-    assert_eq!((stored().len(), BROKER.called().len()), (36, 0));
+async fn an_invalid_record_is_skipped_and_the_others_keep_their_order() {
+    INVALID.set(Some(13));
+    finish(consume(&start(), 0..40)).await.unwrap();
+    assert_eq!(stored(), Vec::from_iter((0..40).filter(|row| *row != 13)));
+    assert_eq!(COMMITTED.get(), 40);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,21 +1,13 @@
 //! The writer of usage records, with a driver that needs no server. The tests of `mtaio-postgres`
 //! run it with the real one.
 
-use std::cell::RefCell;
-
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::conditions::{Recipe, SINK, assert_stored, stored};
 use crate::support::callers::{impatient, leave_at, with_deadline};
 use crate::support::{Fault, MINUTE, SECOND, finish, tracing_subscriber};
 
-recipe!("docs/components/background_writes.md#postgresql-with-backpressure", save_for_repair);
-
-thread_local!(static SAVED: RefCell<Vec<i64>> = RefCell::default());
-
-fn save_for_repair(rows: &[Usage], _reason: &str) {
-    SAVED.with_borrow_mut(|saved| saved.extend(rows.iter().map(|row| row.units)));
-}
+recipe!("docs/components/background_writes.md#billed-records-in-postgresql");
 
 /// Replaces sqlx with a table that stores `units - 1` for each row.
 mod sqlx {
@@ -25,18 +17,30 @@ mod sqlx {
 
     pub(super) type Result<T> = std::result::Result<T, Error>;
 
+    pub(super) mod postgres {
+        pub(crate) use super::Error as PgDatabaseError;
+    }
+
     /// It also serves as the database's error, if it has a SQLSTATE.
     #[derive(Debug, thiserror::Error)]
     #[error("the query failed with {0:?}")]
-    pub(super) struct Error(Option<&'static str>);
+    pub(crate) struct Error(Option<&'static str>);
 
     impl Error {
         pub(super) fn as_database_error(&self) -> Option<&Self> {
             self.0.map(|_| self)
         }
 
-        pub(super) const fn code(&self) -> Option<&str> {
-            self.0
+        pub(super) fn try_downcast_ref(&self) -> Option<&Self> {
+            self.as_database_error()
+        }
+
+        pub(super) fn code(&self) -> &str {
+            self.0.unwrap_or_default()
+        }
+
+        pub(super) fn routine(&self) -> Option<&str> {
+            self.0.map(|_| "ExecConstraints")
         }
     }
 
@@ -77,17 +81,17 @@ fn row(number: u64) -> Usage {
 }
 
 async fn request(usage: &BatchWriter<Usage>, number: u64) -> anyhow::Result<()> {
-    record(&Tokio::current().unwrap(), usage, row(number)).await
+    Ok(record(usage, row(number)).await?)
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_program_stores_its_row_or_saves_it_for_repair() {
+async fn the_program_succeeds_only_if_its_row_is_stored() {
     finish(main()).await.unwrap();
     assert_eq!(stored(), [2]);
 
     SINK.start_incident(Fault::Hang);
-    finish(main()).await.unwrap_err();
-    assert_eq!(SAVED.take(), [3]);
+    let error = finish(main()).await.unwrap_err();
+    assert!(error.downcast::<WriteError>().unwrap().was_sent());
 }
 
 #[tokio::test(start_paused = true)]
@@ -96,51 +100,43 @@ async fn it_survives_the_usual_faults() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_outage_of_an_hour_rejects_requests_and_loses_no_accepted_row() {
+async fn an_outage_of_an_hour_acknowledges_nothing_and_the_first_request_after_it_succeeds() {
     let usage = start();
     SINK.start_incident(Fault::Fail);
-    for number in 0..10_000 {
-        request(&usage, number).await.unwrap();
+    for number in 0..1_800 {
+        let start = Instant::now();
+        let error = record(&usage, row(number)).await.unwrap_err();
+        assert_eq!((error.is_invalid(), error.was_sent()), (false, number == 0));
+        assert_eq!(start.elapsed(), 2 * SECOND);
     }
-    sleep(60 * MINUTE).await;
-
-    let start = Instant::now();
-    let error = request(&usage, 10_000).await.unwrap_err();
-    assert_eq!(error.to_string(), "too many usage records are pending");
-    assert_eq!(start.elapsed(), 2 * SECOND);
 
     SINK.recover();
-    sleep(30 * SECOND).await;
-    request(&usage, 10_000).await.unwrap();
+    request(&usage, 1).await.unwrap();
     usage.shutdown(SECOND).await.unwrap();
-    assert_stored(0..10_001);
+    assert_stored(0..2);
 }
 
 #[tokio::test(start_paused = true)]
-async fn callers_that_leave_a_full_writer_store_no_row_and_block_no_later_caller() {
+async fn callers_that_leave_during_a_hang_store_no_row_and_block_no_later_caller() {
     let usage = start();
     SINK.hang_once();
-    for number in 0..10_000 {
-        request(&usage, number).await.unwrap();
-    }
+    request(&usage, 0).await.unwrap_err();
     assert!(leave_at(1, request(&usage, 99_998)).await.is_none());
     assert!(!matches!(with_deadline(SECOND, request(&usage, 99_999)).await, Some(Ok(()))));
 
-    let visits = impatient(MINUTE, async |number| request(&usage, 10_000 + number).await).await;
+    let visits = impatient(MINUTE, async |number| request(&usage, 1 + number).await).await;
     visits.assert_served(31 * SECOND..);
     usage.shutdown(SECOND).await.unwrap();
-    assert_eq!(stored().len(), 10_000 + visits.arrived(..).served);
+    assert_eq!(stored().len(), 1 + visits.arrived(..).served);
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_batch_of_an_invalid_row_is_saved_for_repair_and_later_rows_are_stored() {
+async fn an_invalid_row_fails_only_its_own_request() {
     let usage = start();
-    usage.put(Usage { units: 0, ..row(0) }).await.unwrap();
-    request(&usage, 6).await.unwrap();
-    sleep(2 * SECOND).await;
-    assert_eq!(SAVED.take(), [0, 7]);
+    let bad = record(&usage, Usage { units: 0, ..row(9) });
+    let (first, bad, last) = futures::join!(request(&usage, 0), bad, request(&usage, 1));
+    assert!(first.is_ok() && last.is_ok() && bad.unwrap_err().is_invalid());
 
-    request(&usage, 0).await.unwrap();
-    assert_eq!(usage.shutdown(SECOND).await.unwrap_err().discarded, 2);
-    assert_stored(0..1);
+    usage.shutdown(SECOND).await.unwrap();
+    assert_stored(0..2);
 }

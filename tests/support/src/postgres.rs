@@ -124,6 +124,14 @@ impl Server {
         assert!((0..5).any(|_| self.try_start()), "PostgreSQL didn't restart: {}", self.log());
     }
 
+    /// Restarts the server as if it had used up all transaction ids below `next`, which must be a
+    /// multiple of 32,768.
+    pub fn skip_transaction_ids(&self, next: u32) {
+        run(self.command("pg_ctl").args(["stop", "-m", "fast"]));
+        run(self.command("pg_resetwal").args(["-x", &next.to_string(), "-D"]).arg(&self.folder));
+        self.restart();
+    }
+
     /// Turns a standby into a primary.
     pub fn promote(&self) {
         run(self.command("pg_ctl").arg("promote"));

@@ -1,10 +1,9 @@
 use std::time::Duration;
 
-use anyhow::Context;
-use mtaio::queue::BatchWriter;
-use mtaio::time::timeout;
+use mtaio::queue::{BatchWriter, WriteError};
 use mtaio_tokio::Tokio;
 use sqlx::PgPool;
+use sqlx::postgres::PgDatabaseError;
 
 #[derive(Clone, Debug)]
 struct Usage {
@@ -23,29 +22,26 @@ async fn insert(pool: &PgPool, rows: Vec<Usage>) -> sqlx::Result<()> {
     Ok(())
 }
 
-/// The SQLSTATE classes for invalid data, a violated constraint and a value that is too large.
+/// Accepts the SQLSTATE classes for invalid data and a violated constraint, and a key that is too
+/// large for its index. A server that stops for wraparound also reports 54000, which is an outage.
 fn is_invalid(error: &sqlx::Error) -> bool {
-    let code = error.as_database_error().and_then(|error| error.code());
-    code.is_some_and(|code| ["22", "23", "54"].iter().any(|class| code.starts_with(class)))
+    let error = error.as_database_error().and_then(|error| error.try_downcast_ref());
+    error.is_some_and(|error: &PgDatabaseError| {
+        let routine = error.routine().unwrap_or_default(); // The message may be translated.
+        let is_of_index = routine.starts_with("index_form_tuple") || routine.starts_with("_bt_");
+        let code = error.code();
+        code.starts_with("22") || code.starts_with("23") || (code == "54000" && is_of_index)
+    })
 }
 
 fn usage_writer(rt: &Tokio, pool: PgPool) -> anyhow::Result<BatchWriter<Usage>> {
-    let writer = BatchWriter::builder(rt, 1_000)
-        .name("usage")
-        .max_retry_time(None)
-        .on_discard(|rows, error| save_for_repair(&rows, &mtaio::with_causes(error).to_string()))
-        .build(async move |rows| insert(&pool, rows).await, is_invalid)?;
-    Ok(writer)
+    let builder = BatchWriter::builder(rt, 1_000).name("usage");
+    Ok(builder.build(async move |rows| insert(&pool, rows).await, is_invalid)?)
 }
 
-fn save_for_repair(rows: &[Usage], reason: &str) {
-    eprintln!("not stored ({reason}): {rows:?}"); // Your log or file. The writer waits for it.
-}
-
-/// Call this from your handlers, and respond with a 503 if it fails.
-async fn record(rt: &Tokio, usage: &BatchWriter<Usage>, row: Usage) -> anyhow::Result<()> {
-    let put = timeout(rt, Duration::from_secs(2), usage.put(row)).await;
-    Ok(put.context("too many usage records are pending")??)
+/// Call this from your handlers. Respond with a 422 if the error `is_invalid`, and else with a 503.
+async fn record(usage: &BatchWriter<Usage>, row: Usage) -> Result<(), WriteError> {
+    usage.write(row, Duration::from_secs(2)).await
 }
 
 #[tokio::main]
@@ -54,7 +50,8 @@ async fn main() -> anyhow::Result<()> {
     let rt = Tokio::current()?;
     let usage = usage_writer(&rt, PgPool::connect("postgres://localhost/shop").await?)?;
 
-    let recorded = record(&rt, &usage, Usage { request_id: "8e03978e".into(), units: 3 }).await;
+    let recorded = record(&usage, Usage { request_id: "8e03978e".into(), units: 3 }).await;
     let written = usage.shutdown(Duration::from_secs(5)).await;
-    recorded.and(written.map_err(Into::into))
+    recorded?;
+    Ok(written?)
 }
