@@ -46,7 +46,8 @@ impl Outcome {
 async fn run(rt: &impl Runtime, producer: Producer, items: u32, api: Api) -> Outcome {
     let began = rt.now();
     let stored = Arc::new(Mutex::new(Vec::new()));
-    let (clock, table) = (rt.clone(), Arc::clone(&stored));
+    let clock = rt.clone();
+    let table = Arc::clone(&stored);
     let insert = async move |batch: Vec<u32>| {
         clock.sleep(ms(20)).await;
         api(clock.now() - began, &batch)?;
@@ -169,22 +170,23 @@ async fn a_real_outage_costs_a_full_writer_less_than_one_item_per_backoff<R: Run
 }
 
 async fn a_shutdown_replaces_a_call_whose_hang_has_ended<R: Runtime>(rt: R) {
-    let recovers = rt.now() + 9 * MINUTE;
-    let clock = rt.clone();
-    let insert = async move |batch: Vec<u32>| {
-        if batch != [0] && clock.now() < recovers {
-            pending::<()>().await;
-        }
-        anyhow::Ok(())
-    };
-    let builder = BatchWriter::builder(&rt, 100).timeout(8 * MINUTE);
-    let writer = builder.build(insert, |_| false).unwrap();
-    writer.try_put(0).unwrap();
-    writer.flush(SECOND).await.unwrap();
+    for minutes in 5..12 {
+        let recovers = rt.now() + minutes * MINUTE;
+        let clock = rt.clone();
+        let insert = async move |batch: Vec<u32>| {
+            if batch != [0] && clock.now() < recovers {
+                pending::<()>().await;
+            }
+            anyhow::Ok(())
+        };
+        let writer = BatchWriter::builder(&rt, 100).build(insert, |_| false).unwrap();
+        writer.try_put(0).unwrap();
+        writer.flush(SECOND).await.unwrap();
 
-    (1..5_000).for_each(|item| writer.try_put(item).unwrap());
-    rt.sleep(12 * MINUTE).await;
-    writer.shutdown(5 * SECOND).await.unwrap();
+        (1..1_000).for_each(|item| writer.try_put(item).unwrap());
+        rt.sleep_until(recovers + 3 * MINUTE).await;
+        writer.shutdown(5 * SECOND).await.unwrap();
+    }
 }
 
 async fn large_items_fill_a_writer_at_a_weight_of_64_million<R: Runtime>(rt: R) {
