@@ -10,15 +10,20 @@ use pin_project_lite::pin_project;
 use crate::config::{ConfigError, check, check_period};
 use crate::liveness::has_ended;
 use crate::macros::debug_shows;
+use crate::retryable::GiveUp;
+use crate::retryable::as_error::AsError;
 use crate::time::{Backoff, Delays, Pause};
 
 /// Creates a stream that reconnects after an error, waiting according to `backoff`. See [`RetryStream`].
+///
+/// The stream's error must be a `std::error::Error`, a string, or an error from anyhow, eyre or a
+/// box, so that a [`GiveUp`] in it can be found.
 ///
 /// # Errors
 ///
 /// [`ConfigError`] if the backoff is [invalid](Backoff::validate).
 #[expect(clippy::type_complexity, reason = "the parameters are those of the closures")]
-pub fn retry_stream<R, M, S>(
+pub fn retry_stream<R, M, S, Via>(
     rt: &R,
     backoff: Backoff,
     make: M,
@@ -26,7 +31,7 @@ pub fn retry_stream<R, M, S>(
 where
     R: Runtime,
     M: FnMut(u64) -> S,
-    S: TryStream,
+    S: TryStream<Error: AsError<Via>>,
 {
     let first_delays = backoff.delays(rt)?;
     let attempts = Attempts {
@@ -40,7 +45,17 @@ where
     };
     let rt = rt.clone();
     let retry_if: fn(&S::Error) -> bool = |_| true;
-    Ok(RetryStream { make, source: None, pause: None, rt, is_over: false, attempts, retry_if })
+    let is_give_up: fn(&S::Error) -> bool = |error| GiveUp::is_in(error.as_error());
+    Ok(RetryStream {
+        make,
+        source: None,
+        pause: None,
+        rt,
+        is_over: false,
+        attempts,
+        retry_if,
+        is_give_up,
+    })
 }
 
 pin_project! {
@@ -53,6 +68,7 @@ pin_project! {
     /// [`healthy_after`](Self::healthy_after).
     ///
     /// The stream returns an error and ends if
+    /// - the error is a [`GiveUp`], or has one among its sources,
     /// - [`retry_if`](Self::retry_if) rejects the error,
     /// - [`max_attempts`](Self::max_attempts) attempts in a row have failed,
     /// - the next attempt would come after the inherited deadline, or
@@ -80,7 +96,7 @@ pin_project! {
     /// ```
     #[doc(alias = "reconnect")]
     #[must_use = "streams do nothing unless polled"]
-    pub struct RetryStream<R: Runtime, M, S, P> {
+    pub struct RetryStream<R: Runtime, M, S: TryStream, P> {
         make: M,
         #[pin]
         source: Option<S>,
@@ -90,6 +106,7 @@ pin_project! {
         is_over: bool,
         attempts: Attempts<R>,
         retry_if: P,
+        is_give_up: fn(&S::Error) -> bool,
     }
 }
 
@@ -159,13 +176,13 @@ impl<R: Runtime, M, S: TryStream, P> RetryStream<R, M, S, P> {
     }
 
     /// Sets which errors are worth another attempt. The closure sees every error, so it can also log
-    /// them. Default: all.
+    /// them. A [`GiveUp`] ends the stream whatever the closure returns. Default: all other errors.
     pub fn retry_if<Q>(self, retry_if: Q) -> RetryStream<R, M, S, Q>
     where
         Q: FnMut(&S::Error) -> bool,
     {
-        let Self { make, source, pause, rt, is_over, attempts, .. } = self;
-        RetryStream { make, source, pause, rt, is_over, attempts, retry_if }
+        let Self { make, source, pause, rt, is_over, attempts, is_give_up, .. } = self;
+        RetryStream { make, source, pause, rt, is_over, attempts, retry_if, is_give_up }
     }
 
     /// Returns the number of items so far.
@@ -209,7 +226,7 @@ where
                 *this.is_over = true;
                 break;
             };
-            let is_worth = (this.retry_if)(&error);
+            let is_worth = (this.retry_if)(&error) && !(this.is_give_up)(&error);
             let pause = this.attempts.failed(this.rt).filter(|_| is_worth);
             *this.is_over = pause.is_none();
             this.pause.set(pause);
@@ -261,4 +278,4 @@ impl<R: Runtime> Attempts<R> {
     }
 }
 
-debug_shows! { [R: Runtime, M, S, P] RetryStream[R, M, S, P] { yielded: attempts.yielded } }
+debug_shows! { [R: Runtime, M, S: TryStream, P] RetryStream[R, M, S, P] { yielded: attempts.yielded } }

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use futures::{Stream, StreamExt as _, TryStreamExt, stream};
 use mtaio::stream::retry_stream;
 use mtaio::time::{Backoff, Deadline};
-use mtaio::{Instant, Runtime, RuntimeExt, StreamExt};
+use mtaio::{GiveUp, Instant, Runtime, RuntimeExt, StreamExt};
 use mtaio_sim::Sim;
 use mtaio_test::{ms, on_every_runtime};
 
@@ -58,11 +58,31 @@ async fn permanent_errors_pass_through<R: Runtime>(rt: R) {
     assert_eq!(items, [Ok(0), Ok(1), Ok(2), Err("broken")]);
 }
 
+async fn a_give_up_ends_the_stream<R: Runtime>(rt: R) {
+    async fn attempts<R: Runtime>(rt: &R, error: fn() -> anyhow::Error) -> [u32; 2] {
+        let feed = || {
+            let connect = move |_| stream::iter([Err::<u64, _>(error())]);
+            let feed = retry_stream(rt, Backoff::constant(ms(1)), connect);
+            feed.and_then(|feed| feed.max_attempts(3)).expect("valid settings")
+        };
+        let mut plain = Box::pin(feed());
+        let mut logging = Box::pin(feed().retry_if(|_| true));
+        assert!(plain.try_next().await.is_err() && logging.try_next().await.is_err());
+        [plain.failures(), logging.failures()]
+    }
+
+    assert_eq!(attempts(&rt, || GiveUp::new("revoked").into()).await, [1, 1]);
+    let wrapped = || anyhow::Error::new(GiveUp::new("revoked")).context("can't connect");
+    assert_eq!(attempts(&rt, wrapped).await, [1, 1]);
+    assert_eq!(attempts(&rt, || anyhow::anyhow!("reset")).await, [3, 3]);
+}
+
 on_every_runtime!(
     seeds = 10;
     a_retried_stream_resumes_where_it_was,
     attempts_in_a_row_are_counted_and_delayed,
     permanent_errors_pass_through,
+    a_give_up_ends_the_stream,
 );
 
 #[test]

@@ -1,0 +1,64 @@
+//! Views any common kind of error as a `dyn Error`, so that its verdict can be read.
+
+#![allow(unnameable_types, reason = "the compiler infers them")]
+
+use std::error::Error;
+use std::fmt;
+use std::ops::DerefMut;
+
+/// An error whose sources can be inspected. `Via` keeps the implementations from overlapping.
+#[diagnostic::on_unimplemented(
+    message = "mtaio can't tell whether a `{Self}` is permanent",
+    label = "expected a `std::error::Error`, a string, or an error from anyhow, eyre or a box",
+    note = "for a retry, pass `|error: &{Self}| -> Verdict` to `settings` or `classify`",
+    note = "for a circuit breaker, use `run_with` or `breaker_with`, and pass `|error: &{Self}| -> bool`",
+    note = "for `retry_stream`, implement `std::error::Error`, or convert the error with `map_err`"
+)]
+pub trait AsError<Via> {
+    fn as_error(&self) -> &(dyn Error + 'static);
+}
+
+/// An error that implements `Error`.
+pub enum Plain {}
+/// `anyhow::Error`, `eyre::Report` or `Box<dyn Error + Send + Sync>`.
+pub enum Boxed {}
+/// `Box<dyn Error>`.
+pub enum Local {}
+/// `String`, `&str` or `()`.
+pub enum Opaque {}
+
+#[diagnostic::do_not_recommend]
+impl<E: Error + 'static> AsError<Plain> for E {
+    fn as_error(&self) -> &(dyn Error + 'static) {
+        self
+    }
+}
+
+// With `Deref`, an `Arc<dyn Error + Send + Sync>` would be both `Plain` and `Boxed`.
+#[diagnostic::do_not_recommend]
+impl<E: DerefMut<Target = dyn Error + Send + Sync>> AsError<Boxed> for E {
+    fn as_error(&self) -> &(dyn Error + 'static) {
+        &**self
+    }
+}
+
+#[diagnostic::do_not_recommend]
+impl AsError<Local> for Box<dyn Error> {
+    fn as_error(&self) -> &(dyn Error + 'static) {
+        &**self
+    }
+}
+
+/// Such a value holds no other error, so any error without sources can stand in for it.
+macro_rules! opaque {
+    ($($error:ty),+) => {$(
+        #[diagnostic::do_not_recommend]
+        impl AsError<Opaque> for $error {
+            fn as_error(&self) -> &(dyn Error + 'static) {
+                &fmt::Error
+            }
+        }
+    )+};
+}
+
+opaque!(String, &str, ());
