@@ -54,7 +54,7 @@ where
 }
 
 async fn with_pipeline(rt: Tokio, rows: u64) -> Outcome<Vec<Vec<u64>>> {
-    let batch = Batch::size(BATCH).within(WITHIN).concurrency(1);
+    let batch = Batch::size(BATCH).within(WITHIN);
     let import = pipeline::<Infallible>()
         .map_async(Parallel::ordered(FETCHES), async |row: u64| {
             Ok::<_, Infallible>(fetch(row).await)
