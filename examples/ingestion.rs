@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use anyhow::{Result, anyhow, ensure};
+use anyhow::{Result, anyhow};
 use futures::stream;
 use mtaio::error::FlattenErr;
 use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter};
@@ -58,7 +58,6 @@ async fn run(rt: DynRuntime) -> Result<()> {
 
     let run = ingestion.run(&rt, stream::iter(database.missing_files()));
     let report = run.await.into_result().flatten_err()?;
-    ensure!(report.is_complete(), "some files are still missing");
     println!("resumed with {} files\n{}", report.delivered, report.stage_table());
     println!("stored {} rows", database.rows().len());
     Ok(())

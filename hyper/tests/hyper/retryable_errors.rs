@@ -89,7 +89,7 @@ fn every_error_keeps_its_verdict() {
         check(PolicyError::Failed(busy()), true);
         check(BreakerError::Failed(busy()), true);
         check(BatcherError::Failed(busy()), true);
-        check(PipelineError::Failed { stage: "parse".into(), error: busy() }, true);
+        check(PipelineError::Failed { stage: "parse".into(), error: busy(), dropped: 0 }, true);
         check(ServeError::<Infallible>::Source(busy().into()), true);
         check(Unsupported::new("memory", "no /proc"), false);
         check(down(), true);

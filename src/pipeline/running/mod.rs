@@ -4,5 +4,6 @@ mod body;
 pub(super) mod gate;
 pub(super) mod intake;
 pub(super) mod lifecycle;
+pub(super) mod output;
 pub(super) mod run;
 pub(super) mod stop;

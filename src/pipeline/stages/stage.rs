@@ -13,10 +13,8 @@ use crate::callback::Callback;
 ///
 /// # Closures
 ///
-/// **A closure's captures are cloned for each call.** A captured map is copied for every item, and
-/// a change to it is lost when the call ends: `seen.insert(id)` compiles, but remembers nothing.
-/// Put whatever is large in an `Arc`, and keep any state that it changes
-/// [in a mutex](crate::callback::Callback#keeping-state).
+/// A closure's captures are cloned for each call, so put large ones in an `Arc`. Keep state that
+/// changes [in a mutex](crate::callback::Callback#keeping-state).
 ///
 /// # Examples
 ///

@@ -77,9 +77,6 @@ impl<T: Send + 'static, E> StageList<T, E> {
     }
 
     /// Adds a stage to the end.
-    ///
-    /// A closure is cloned for each item, so keep any state that it changes
-    /// [in a mutex](crate::callback::Callback#keeping-state).
     pub fn push<S>(&mut self, stage: S)
     where
         S: Stage<T, Out = T, Err: Into<E>> + 'static,

@@ -23,7 +23,7 @@ fn failure() -> anyhow::Error {
 }
 
 fn in_stage<E>(error: E) -> PipelineError<E> {
-    PipelineError::Failed { stage: "price".to_owned(), error }
+    PipelineError::Failed { stage: "price".to_owned(), error, dropped: 0 }
 }
 
 #[track_caller]

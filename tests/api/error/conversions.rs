@@ -122,7 +122,7 @@ fn errors_with_an_inner_one() {
     let unfinished = || RunError::from(JoinError::Cancelled);
     kept(GatherError::<Error>::Unfinished { index: 1, error: unfinished() }, false);
     kept(GatherError::<Infallible>::Unfinished { index: 1, error: unfinished() }, false);
-    kept(PipelineError::Failed { stage: "parse".into(), error: inner() }, true);
+    kept(PipelineError::Failed { stage: "parse".into(), error: inner(), dropped: 0 }, true);
     kept(PipelineError::<Error>::RuntimeGone, false);
     kept(PipelineError::<Error>::ShutDown, false);
     kept(LoadError::Failed(Arc::new(inner())), true);
@@ -181,7 +181,8 @@ fn boxed_errors_convert_with_into_std() {
     assert_eq!(chain(&*error), [retries, "the call failed", "busy"]);
     assert_eq!(error.retry_after(), Some(Duration::from_secs(1)));
 
-    let error = PipelineError::Failed { stage: "parse".into(), error: BoxError::from("no id") };
+    let error =
+        PipelineError::Failed { stage: "parse".into(), error: BoxError::from("no id"), dropped: 0 };
     assert_eq!(chain(&error.into_std()), ["stage `parse` failed", "no id"]);
 }
 

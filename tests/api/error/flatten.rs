@@ -27,7 +27,7 @@ fn missing() -> ShopError {
 
 #[test]
 fn every_wrapper_returns_the_callers_error() {
-    let stage = PipelineError::Failed { stage: "price".to_owned(), error: missing() };
+    let stage = PipelineError::Failed { stage: "price".to_owned(), error: missing(), dropped: 0 };
     let results: [Result<(), ShopError>; 4] = [
         Err(BreakerError::Failed(missing())).flatten_err(),
         Err(BatcherError::Failed(missing())).flatten_err(),

@@ -120,6 +120,27 @@ fn a_skipped_batch_counts_as_its_items_and_dead_letters_do_not_count() {
 }
 
 #[test]
+fn a_run_warns_of_the_items_that_it_drops_behind_a_failure() {
+    let (lines, _) = logged(async |rt: Sim| {
+        let clock = rt.clone();
+        let store = async move |row: u32| {
+            clock.sleep(ms(1)).await;
+            check(row)
+        };
+        let import = pipeline::<anyhow::Error>().map_async(Parallel::ordered(8), store);
+        let import = import.named("store").build().unwrap();
+
+        assert_eq!(import.run(&rt, stream::iter(0..1)).await.failed, 1);
+        let run = || import.run(&rt, stream::iter([0, 99, 199, 299]));
+        assert_eq!(run().finish_after_failure().await.delivered, 3);
+        assert_eq!(run().abort_at_failure().await.delivered, 0);
+        assert_eq!(run().await.unprocessed, 3);
+    });
+    let fields = lines.iter().filter_map(|line| line.split_once("call `finish_after_failure()` "));
+    assert_eq!(Vec::from_iter(fields.map(|(_, fields)| fields)), ["stage=\"store\" dropped=3"]);
+}
+
+#[test]
 fn wait_for_breaker_warns_once_outside_a_policy() {
     let (lines, _) = logged(async |rt: Sim| {
         let retry = || Retry::builder().wait_for_breaker().any_error().build().unwrap();

@@ -25,7 +25,7 @@ fn a_batch_survives_an_earlier_hang_if_its_own_call_ends_in_time() {
             };
             let import = pipeline::<anyhow::Error>()
                 .map_async(Parallel::ordered(8), fetch)
-                .batch(Batch::size(100).within(MINUTE).concurrency(1), write)
+                .batch(Batch::size(100).within(MINUTE), write)
                 .build()
                 .unwrap();
 

@@ -66,7 +66,7 @@ async fn import(w: World, source: mpsc::UnboundedReceiver<u32>, rows: Table) {
         batch.iter().for_each(|row| rows.insert(row));
         anyhow::Ok(())
     };
-    let batch = Batch::size(10).within(secs(1)).concurrency(1);
+    let batch = Batch::size(10).within(secs(1));
     let import = pipeline::<anyhow::Error>().batch(batch, store).build().unwrap();
     assert!(import.run(&rt, source).await.is_complete());
 }

@@ -70,7 +70,7 @@ fn the_first_error_ends_the_run_immediately_even_during_a_drain() {
 
         let began = rt.now();
         let run = stages.run(&rt, stream::iter([10, 90, 30, 20])).within(ms(5));
-        let report = run.abort_at_failure().stop_at_failure().drain_within(ms(500)).await;
+        let report = run.abort_at_failure().finish_after_failure().drain_within(ms(500)).await;
         assert_eq!(rt.now(), began + ms(20));
         assert_eq!((report.end, report.failed, report.unprocessed), (RunEnd::Failed, 1, 3));
         assert_eq!((report.stages[0].oldest_call, report.stages[1].taken), (ms(20), 0));

@@ -140,7 +140,7 @@ async fn the_items_ahead_of_a_failure_are_committed<R: Runtime>(rt: R) {
         .build()
         .expect("valid settings");
 
-    let run = import.run(&rt, live(20)).stop_at_failure().drain_within(ms(100));
+    let run = import.run(&rt, live(20)).drain_within(ms(100));
     let (committed, report) = run.collect().await;
     assert_eq!(committed, [[0, 1, 2, 3]]);
     assert_eq!((report.end, report.delivered, report.failed), (RunEnd::Failed, 4, 1));

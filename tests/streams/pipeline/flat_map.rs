@@ -13,7 +13,7 @@ on_every_runtime!(
     nested_outputs_and_batches_count_each_item_once,
     a_transform_keeps_its_counts_and_reports_lost_outputs,
     a_panic_in_the_iterator_fails_the_item,
-    no_output_passes_a_failed_one_with_stop_at_failure,
+    no_output_passes_a_failed_one,
 );
 
 in_virtual_time!(seeds = 5; outputs_are_produced_on_demand, only_unfinished_items_are_unprocessed);
@@ -103,14 +103,14 @@ async fn a_panic_in_the_iterator_fails_the_item<R: Runtime>(rt: R) {
     assert_eq!(report.error.expect("the run should fail").stage(), Some("split"));
 }
 
-async fn no_output_passes_a_failed_one_with_stop_at_failure<R: Runtime>(rt: R) {
+async fn no_output_passes_a_failed_one<R: Runtime>(rt: R) {
     let import = pipeline::<String>()
         .flat_map(|file: u64| 10 * file..10 * file + 10)
         .map_async(Parallel::ordered(4), async |n: u64| if n == 25 { Err("no") } else { Ok(n) })
         .build()
         .expect("valid settings");
 
-    let (rows, report) = import.run(&rt, stream::iter(0..9)).stop_at_failure().collect().await;
+    let (rows, report) = import.run(&rt, stream::iter(0..9)).collect().await;
     assert_conserved(&report);
     assert_eq!((rows, report.delivered, report.failed), ((0..25).collect(), 2, 1));
 }

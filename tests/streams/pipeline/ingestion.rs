@@ -99,7 +99,7 @@ async fn ingest(rt: Sim, plan: Plan, stop: CancellationToken, calls: Census) {
     let ingestion = ingestion.expect("valid settings");
 
     let run = ingestion.run(&rt, stream::iter(0..FILES)).until(&stop).drain_within(ms(plan.drain));
-    let run = if plan.stops_at_failure { run.stop_at_failure() } else { run };
+    let run = if plan.stops_at_failure { run } else { run.finish_after_failure() };
     let (batches, report) = run.collect().await;
     let rows = batches.concat();
     assert_conserved(&report);

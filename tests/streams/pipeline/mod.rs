@@ -24,6 +24,7 @@ mod flat_map;
 mod ingestion;
 mod keep_source;
 mod keyed_lookahead;
+mod losses;
 mod many_outputs;
 mod max_in_flight;
 mod open;

@@ -1,4 +1,4 @@
-//! With `stop_at_failure`, the committed items are always a prefix of the input.
+//! After a failure, the committed items are always a prefix of the input.
 
 use futures_util::stream;
 use mtaio::pipeline::{Batch, Emit, Letter, Parallel, Transform, pipeline};
@@ -57,7 +57,7 @@ async fn import<R: Runtime>(rt: R, site: u64, bad: u64) {
     let committed = Record::default();
     let record = committed.clone();
     let clock = rt.clone();
-    let run = import.run(&rt, stream::iter(0..20)).stop_at_failure();
+    let run = import.run(&rt, stream::iter(0..20));
     let report = run
         .for_each(async move |n| {
             clock.sleep(ms(1)).await;
@@ -102,12 +102,12 @@ fn nothing_starts_after_a_failure_and_the_earliest_item_is_reported() {
             .build()
             .unwrap();
 
-        let (out, report) = import.run(&rt, stream::iter(0..7)).stop_at_failure().collect().await;
+        let (out, report) = import.run(&rt, stream::iter(0..7)).collect().await;
         assert_eq!((out, started.all()), (vec![0], vec![0, 1, 2, 3]));
         assert_eq!((report.failed, report.unprocessed), (2, 4));
         assert_eq!(report.error.and_then(|error| error.into_failed()), Some(1));
 
-        let (out, _) = import.run(&rt, stream::iter(0..7)).collect().await;
-        assert_eq!(out, [0, 2, 4, 5, 6], "by default, items in flight should finish");
+        let (out, _) = import.run(&rt, stream::iter(0..7)).finish_after_failure().collect().await;
+        assert_eq!(out, [0, 2, 4, 5, 6], "the items in flight should finish");
     });
 }

@@ -245,8 +245,8 @@ async fn run(world: &World, stages: &Stages, options: Options) -> (Vec<u64>, Run
     if options.aborts {
         run = run.abort_at_failure();
     }
-    if options.stops {
-        run = run.stop_at_failure();
+    if !options.stops {
+        run = run.finish_after_failure();
     }
     if let Some(items) = options.max_in_flight {
         run = run.max_in_flight(items).expect("valid limit");

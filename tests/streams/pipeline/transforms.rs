@@ -94,7 +94,7 @@ async fn faults_of_transforms<R: Runtime>(rt: R) {
         (vec![1, 1], 1, RunEnd::Failed),
         "the partial batch should be flushed"
     );
-    let (out, _) = fails.run(&rt, stream::iter([1, 13, 2])).stop_at_failure().collect().await;
+    let (out, _) = fails.run(&rt, stream::iter([1, 13, 2])).collect().await;
     assert_eq!(out, [1], "nothing should be flushed behind the failure");
 
     let report = fails.run(&rt, stream::iter([99, 0])).await;

@@ -193,6 +193,7 @@ on_every_runtime!(
     each_item_ends_as_its_source_needs_it,
     work_without_a_lease_is_dropped,
     all_items_of_a_failed_batch_are_retried,
+    an_error_in_an_output_is_never_acknowledged,
     an_item_is_finished_after_its_last_output,
     errors_of_the_source_end_the_run_only_if_they_are_permanent,
     a_panicking_key_function_retries_the_item,
@@ -331,6 +332,19 @@ async fn items_are_taken_when_there_is_room<R: Runtime>(rt: R) {
     let batch = pipeline::<String>().batch(Batch::size(3).within(ms(5)), slow_batch);
     assert_eq!(batch.build().expect("valid settings").serve(&rt, &queue).await.finished, 12);
     assert!(queue.state().most_leased <= 6, "{}", queue.state().most_leased);
+}
+
+async fn an_error_in_an_output_is_never_acknowledged<R: Runtime>(rt: R) {
+    let queue = Queue::new(&rt, 0..4);
+    let start = || pipeline::<String>().map(|_: u64| Err::<(), _>("disk full"));
+
+    let refused = start().build().expect("valid settings").serve(&rt, &queue).await;
+    assert_eq!((refused.end, refused.taken), (RunEnd::Failed, 0));
+    let error = refused.into_result().expect_err("the errors would be dropped");
+    assert!(error.to_string().contains("`.map(drop)`"), "{error}");
+
+    let ignoring = start().map(drop).build().expect("valid settings");
+    assert_eq!(ignoring.serve(&rt, &queue).await.finished, 4);
 }
 
 async fn all_items_of_a_failed_batch_are_retried<R: Runtime>(rt: R) {
