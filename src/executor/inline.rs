@@ -70,9 +70,6 @@ impl<R: Runtime> Inline<R> {
     ///
     /// See [`TaskExecutor::map`](super::TaskExecutor::map).
     ///
-    /// `f` is cloned for each item, so keep any state that it changes
-    /// [in a mutex](crate::callback::Callback#keeping-state).
-    ///
     /// # Cancel safety
     ///
     /// Dropping it drops all calls.

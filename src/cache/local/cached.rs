@@ -12,9 +12,6 @@ use crate::sync::KeyedState;
 
 /// Caches the results of the function `f`. `key` returns the cache key for an argument.
 ///
-/// `f` is cloned for each call, so keep any state that it changes
-/// [in a mutex](crate::callback::Callback#keeping-state).
-///
 /// # Examples
 ///
 /// ```

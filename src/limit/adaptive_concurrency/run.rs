@@ -49,7 +49,13 @@ impl<R: Runtime> AdaptiveConcurrency<R> {
     }
 
     /// Wraps `f` in a function that makes each call with [`run`](Self::run). See [`LimiterExt::wrap`].
-    pub fn wrap<A, F>(&self, f: F) -> impl Fn(A) -> LimitedRun<F::Output> + Clone + use<R, A, F>
+    pub fn wrap<A, F>(
+        &self,
+        f: F,
+    ) -> impl Fn(A) -> LimitedRun<F::Output>
+    + AsyncFn(A) -> Result<F::Output, AcquireError>
+    + Clone
+    + use<R, A, F>
     where
         F: Callback<A, Output: Fallible + Send, Future: Send> + Send + 'static,
         A: Send + 'static,

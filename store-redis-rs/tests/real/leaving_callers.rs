@@ -51,7 +51,7 @@ impl ConnectionLike for Connection {
 /// Calls a node whose first connection is dead. Each connect makes a call to `delay`.
 async fn visit(rt: &impl Runtime, delay: &Dependency, timeout: Duration) -> Visits {
     let delay = delay.clone();
-    let connect = move || async move {
+    let connect = async move || {
         let connection =
             if delay.calls() == 0 { Connection::Silent } else { Connection::ToEmptyServer };
         delay.call().await.map(|()| connection)
@@ -92,7 +92,7 @@ where
     Fut: Future<Output = E> + Send + 'static,
 {
     let connects = Arc::new(AtomicU32::new(0));
-    let connect = move || async move {
+    let connect = async move || {
         if connects.fetch_add(1, Ordering::Relaxed) == 1 {
             return Err(fail().await);
         }

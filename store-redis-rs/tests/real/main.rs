@@ -46,7 +46,7 @@ async fn node_with<C>(on: &On, connection: C) -> RedisRsNode<C>
 where
     C: ConnectionLike + Clone + Send + Sync + 'static,
 {
-    let connect = async move || Ok::<_, Infallible>(connection);
+    let connect = async move || Ok::<_, Infallible>(connection.clone());
     let Ok(node) = RedisRsNode::connect(&on.rt, connect).await;
     node.with_timeout(PATIENCE)
 }
@@ -62,7 +62,9 @@ async fn connect_to_port(port: u16, parameters: &str) -> ConnectionManager {
         .set_response_timeout(Some(PATIENCE))
         .set_connection_timeout(Some(PATIENCE))
         .set_number_of_retries(2);
-    ConnectionManager::new_with_config(client, config).await.expect("should connect")
+    ConnectionManager::new_with_config(client.clone(), config.clone())
+        .await
+        .expect("should connect")
 }
 
 #[test]
@@ -183,7 +185,7 @@ fn a_dead_connection_is_replaced() {
             opener.port.store(server.port(), Ordering::Relaxed);
             let connect = {
                 let opener = opener.clone();
-                move || opener.open()
+                move || opener.clone().open()
             };
             // In a task, to check that the future is `Send`.
             let rt = on.rt.clone();

@@ -52,8 +52,11 @@ async fn after_a_change(
     let urls: Vec<_> = cluster.0.iter().map(Server::url).collect();
     let current = password.clone();
     let connect = async move || {
-        let builder = ClusterClientBuilder::new(urls).connection_timeout(PATIENCE);
-        login(builder.response_timeout(PATIENCE), current).build()?.get_async_connection().await
+        let builder = ClusterClientBuilder::new(urls.clone()).connection_timeout(PATIENCE);
+        login(builder.response_timeout(PATIENCE), current.clone())
+            .build()?
+            .get_async_connection()
+            .await
     };
     let node = RedisRsNode::connect(&on.rt, connect).await.expect("should connect");
     let node = node.with_timeout(PATIENCE);
