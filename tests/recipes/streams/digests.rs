@@ -111,7 +111,8 @@ async fn a_run_that_an_inherited_deadline_stops_is_an_error() {
         Notice { user: user % 10, text: String::new() }
     });
     let sending = Deadline::after(&rt, 5 * SECOND).attach(send_digests(rt.clone(), notices));
-    assert_eq!(finish(sending).await.unwrap_err().to_string(), "a deadline stopped the digests");
+    let error = finish(sending).await.unwrap_err();
+    assert!(error.to_string().contains("an inherited deadline stopped the run"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]

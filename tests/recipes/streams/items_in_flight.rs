@@ -63,7 +63,7 @@ async fn a_video_that_a_deadline_stops_is_an_error() {
     DISK.start_incident(Fault::Delay(SECOND));
     let deadline = Deadline::after(&Tokio::current().unwrap(), 5 * SECOND);
     let error = finish(deadline.attach(main())).await.unwrap_err();
-    assert_eq!(error.to_string(), "a deadline stopped the video");
+    assert!(error.to_string().contains("an inherited deadline stopped the run"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]

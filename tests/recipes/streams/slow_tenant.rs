@@ -151,7 +151,7 @@ async fn a_run_that_an_inherited_deadline_stops_is_an_error() {
     });
     let error =
         finish(Deadline::after(&rt, 5 * SECOND).attach(ship(&rt, lines))).await.unwrap_err();
-    assert_eq!(error.to_string(), "a deadline stopped the shipper");
+    assert!(error.to_string().contains("an inherited deadline stopped the run"), "{error}");
 }
 
 #[tokio::test(start_paused = true)]

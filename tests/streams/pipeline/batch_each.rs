@@ -46,9 +46,11 @@ async fn each_item_has_its_own_result<R: Runtime>(rt: R) {
         [(3, Some("3 is odd".to_owned()))]
     );
 
-    // The first error ends the run. The other items of its batch are delivered.
+    // The first error ends the run. The later items of its batch are delivered only on request.
     let fails = begin().build().expect("valid settings");
-    let (out, report): (_, RunReport<String>) = fails.run(&rt, stream::iter(0..3)).collect().await;
+    assert_eq!(fails.run(&rt, stream::iter(0..3)).collect().await.0, [0]);
+    let run = fails.run(&rt, stream::iter(0..3)).finish_after_failure();
+    let (out, report): (_, RunReport<String>) = run.collect().await;
     assert_eq!((out, report.failed, report.end), (vec![0, 4], 1, RunEnd::Failed));
     assert_eq!(
         report.into_result().expect_err("the call should fail").to_string(),
@@ -66,7 +68,8 @@ async fn a_call_that_panics_fails_for_all_its_items<R: Runtime>(rt: R) {
     let (out, report) = skips.run(&rt, stream::iter(0..4)).collect().await;
     assert_eq!((out.len(), report.skipped), (0, 4));
     let fails = pipeline::<String>().batch_each(Batch::size(2), lacks_one).build();
-    let report = fails.expect("valid settings").run(&rt, stream::iter(1..3)).await;
+    let report =
+        fails.expect("valid settings").run(&rt, stream::iter(1..3)).finish_after_failure().await;
     let error = report.into_result().expect_err("a missing result should be an error").to_string();
     assert!(error.ends_with("panicked: it returned 1 results for 2 items"), "{error}");
 }

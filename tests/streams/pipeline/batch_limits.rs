@@ -95,7 +95,8 @@ fn a_panicking_key_fails_only_its_item_and_open_batches_are_flushed() {
             .unwrap();
         let own = rt.clone();
         let source = stream::iter(["a1", "b1", "a2", "a3", ""]);
-        let run = rt.spawn(async move { words.run(&own, source).collect().await });
+        let run =
+            rt.spawn(async move { words.run(&own, source).finish_after_failure().collect().await });
 
         let (out, report) = run.await.expect("the panic should be contained");
         assert_eq!(out, ["a1a2", "b1", "a3"]);

@@ -4,6 +4,7 @@ use std::future::{IntoFuture, pending};
 
 use futures_util::future::{BoxFuture, join};
 use futures_util::{Stream, StreamExt, stream};
+use mtaio::callback::Callback;
 use mtaio::pipeline::{Batch, Parallel, Pipeline, RunEnd, pipeline};
 use mtaio::{CancellationToken, Runtime, RuntimeExt};
 use mtaio_test::{in_virtual_time, ms};
@@ -42,11 +43,11 @@ fn sink<R: Runtime>(
     rt: &R,
     millis: u64,
     calls: &Calls,
-) -> impl Fn(Vec<u64>) -> Writing + Clone + use<R> {
+) -> impl Callback<Vec<u64>, Output = Result<Vec<u64>, String>, Future = Writing> + use<R> {
     let rt = rt.clone();
     let calls = calls.clone();
     let begun = rt.now();
-    move |rows| {
+    move |rows: Vec<u64>| -> Writing {
         calls.push(((rt.now() - begun).as_millis(), rows.len()));
         let writing = rt.sleep(ms(millis));
         Box::pin(async {
@@ -194,7 +195,7 @@ async fn drain_a_trickle<R: Runtime>(rt: &R, rows: u64, sink_millis: u64) -> Vec
     let mut sizes = Vec::new();
     for import in [
         import(BATCH).build().map(Pipeline::boxed),
-        import(BATCH.concurrency(1)).build().map(Pipeline::boxed),
+        import(BATCH.concurrency(2)).build().map(Pipeline::boxed),
         import(BATCH).max_weight(99, |_| 1).build().map(Pipeline::boxed),
     ] {
         let import = import.expect("valid settings");

@@ -88,7 +88,8 @@ async fn faults_of_transforms<R: Runtime>(rt: R) {
     assert_eq!((report.skipped, report.stages[0].errors, report.stages[0].given), (1, 1, 3));
 
     let fails = pipeline::<String>().transform(Repeat::default()).build().expect("valid settings");
-    let (out, report) = fails.run(&rt, stream::iter([1, 13, 2])).collect().await;
+    let (out, report) =
+        fails.run(&rt, stream::iter([1, 13, 2])).finish_after_failure().collect().await;
     assert_eq!(
         (out, report.failed, report.end),
         (vec![1, 1], 1, RunEnd::Failed),
