@@ -62,9 +62,7 @@ async fn connect_to_port(port: u16, parameters: &str) -> ConnectionManager {
         .set_response_timeout(Some(PATIENCE))
         .set_connection_timeout(Some(PATIENCE))
         .set_number_of_retries(2);
-    ConnectionManager::new_with_config(client.clone(), config.clone())
-        .await
-        .expect("should connect")
+    ConnectionManager::new_with_config(client, config).await.expect("should connect")
 }
 
 #[test]
@@ -235,7 +233,8 @@ fn a_manager_whose_login_has_failed_is_replaced() {
             let client = Client::open(format!("redis://shop:secret@127.0.0.1:{}", server.port()));
             let client = client.unwrap();
             let config = redis::aio::ConnectionManagerConfig::new().set_number_of_retries(1);
-            let connect = move || ConnectionManager::new_with_config(client, config);
+            let connect =
+                move || ConnectionManager::new_with_config(client.clone(), config.clone());
             let node = RedisRsNode::connect(&on.rt, connect).await.unwrap().with_timeout(ms(500));
             on.until_reachable(&node).await;
 

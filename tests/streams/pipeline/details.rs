@@ -83,7 +83,7 @@ fn the_first_of_several_errors_is_reported() {
             Err::<u64, _>(format!("{n} fails"))
         };
         let pipeline = pipeline::<String>().map_async(Parallel::ordered(3), fails).build();
-        let report = pipeline.unwrap().run(&rt, stream::iter(0..3)).await;
+        let report = pipeline.unwrap().run(&rt, stream::iter(0..3)).finish_after_failure().await;
         assert_eq!((report.failed, report.stages[0].errors), (3, 3));
         let error = report.into_result().unwrap_err().into_failed();
         assert_eq!(error.as_deref(), Some("2 fails"));

@@ -108,6 +108,7 @@ async fn a_cancellation_at_any_time_frees_the_connection<R: Runtime>(rt: R) {
 async fn a_failure_during_a_read_frees_the_connection<R: Runtime>(rt: R) {
     let database = Database::new(&rt);
     let rows = database.rows(100);
+    let more_rows = database.rows(100);
     let write = async move |row: u64| {
         database.rt.sleep(ms(1 + row)).await;
         if row == 0 { Err("refused".to_owned()) } else { database.write(vec![row]).await.remove(0) }
@@ -115,10 +116,13 @@ async fn a_failure_during_a_read_frees_the_connection<R: Runtime>(rt: R) {
     let copy = pipeline::<String>().map_async(Parallel::ordered(8), write);
     let copy = copy.build().expect("valid settings");
 
-    let report = timeout(&rt, LONG, copy.run(&rt, rows).into_future()).await;
-    let report = report.expect("the run should not deadlock");
-    assert_conserved(&report);
-    assert_eq!((report.end, report.failed, report.delivered), (RunEnd::Failed, 1, 2));
+    let finishing = copy.run(&rt, more_rows).finish_after_failure();
+    for (run, delivered) in [(copy.run(&rt, rows), 0), (finishing, 2)] {
+        let report = timeout(&rt, LONG, run.into_future()).await;
+        let report = report.expect("the run should not deadlock");
+        assert_conserved(&report);
+        assert_eq!((report.end, report.failed, report.delivered), (RunEnd::Failed, 1, delivered));
+    }
 }
 
 async fn a_source_is_not_read_while_no_stage_asks_for_an_item<R: Runtime>(rt: R) {
