@@ -256,7 +256,7 @@ fn a_node_that_is_dropped_stops_connecting() {
         let connect = {
             let connecting = Arc::clone(&connecting);
             async move |_: Address| {
-                let _connecting = connecting;
+                let _connecting = Arc::clone(&connecting);
                 std::future::pending::<io::Result<mtaio_sim::net::Connection>>().await
             }
         };

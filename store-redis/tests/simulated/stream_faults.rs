@@ -26,6 +26,7 @@ where
     let (rt, stop) = (host.clone(), stop.clone());
     let orders = orders.build(host).unwrap();
     let serving = host.spawn(async move {
+        let work = move |entry: Entry| work(entry);
         let billing = pipeline::<String>().map_async(Parallel::unordered(1), work).skip();
         billing.build().unwrap().serve(&rt, &orders).until(&stop).await
     });

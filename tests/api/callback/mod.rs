@@ -8,17 +8,24 @@ use mtaio::TaskExecutor;
 use mtaio_sim::Sim;
 
 #[test]
-fn an_owned_capture_starts_over_at_every_call_but_an_arc_keeps_its_state() {
+fn a_capture_in_an_arc_keeps_its_state_between_calls() {
     let total = Arc::new(AtomicU32::new(0));
     let shared = Arc::clone(&total);
+    let add = async move |step: u32| Ok::<_, String>(shared.fetch_add(step, Ordering::SeqCst));
+
+    Sim::run(0, async |rt| TaskExecutor::new(&rt).map([1, 2, 3], add).await).unwrap();
+    assert_eq!(total.load(Ordering::SeqCst), 6);
+}
+
+/// The docs warn of this case, which the compiler doesn't catch.
+#[test]
+fn a_copy_value_that_an_async_block_changes_starts_over_at_every_call() {
     let mut owned = 10;
-    let add = async move |step: u32| {
+    let add = move |step: u32| async move {
         owned += step;
-        shared.fetch_add(step, Ordering::SeqCst);
         Ok::<_, String>(owned)
     };
 
     let sums = Sim::run(0, async |rt| TaskExecutor::new(&rt).map([1, 2, 3], add).await);
     assert_eq!(sums.unwrap(), [11, 12, 13]);
-    assert_eq!(total.load(Ordering::SeqCst), 6);
 }

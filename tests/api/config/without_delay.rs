@@ -60,7 +60,7 @@ fn a_retried_stream_yields() {
         let mut asked = 0;
         let make = move |_from| {
             asked += 1;
-            stream::iter([door.ask(asked)])
+            stream::iter([door.ask(asked).map_err(drop)])
         };
         let retried = retry_stream(&rt, Backoff::constant(Duration::ZERO), make).unwrap();
         assert_eq!(retried.collect::<Vec<_>>().await, [Ok(())]);

@@ -30,7 +30,7 @@ async fn import(rt: &Sim, policy: DynPolicy<anyhow::Error>) -> RunReport<anyhow:
         ensure!(!outage.contains(&clock.now()), "connection refused");
         Ok(())
     };
-    let store = async move |_: u32| policy.run(insert).await.flatten_err();
+    let store = async move |_: u32| policy.run(insert.clone()).await.flatten_err();
 
     let import = pipeline::<anyhow::Error>().map_async(Parallel::unordered(32), store);
     import.named("store").skip().build().unwrap().run(rt, stream::iter(0..2_000)).await

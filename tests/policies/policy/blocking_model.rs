@@ -19,6 +19,7 @@ fn model(
     let gpu = TaskExecutor::new(&rt).limit(1)?;
     let batcher = Batcher::builder_in_order(&rt, async move |texts: Vec<String>| {
         let callers = 0..texts.len();
+        let infer = infer.clone();
         match gpu.run_blocking(move || infer(texts)).await {
             Ok(results) => results,
             Err(error) => callers.map(|_| Err(anyhow::anyhow!("{error}"))).collect(),

@@ -90,7 +90,7 @@ fn one_budget_covers_retries_and_hedges_which_add_little_load() {
             let policy = Policy::builder(&rt).retry(retry).hedge(hedge).build().unwrap();
             let attempts = Arc::new(AtomicU32::new(0));
             let counter = Arc::clone(&attempts);
-            let attempt = move |_| async move {
+            let attempt = async move |_| {
                 counter.fetch_add(1, Relaxed);
                 service.call().await
             };

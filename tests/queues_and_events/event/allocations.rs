@@ -87,7 +87,7 @@ fn a_handler_is_dropped_with_its_listener_right_after_an_emit() {
     let (emitter, wakes) = (EventEmitter::new(), Wakes::new());
     let (held, was_dropped) = Held::new();
     let held = Arc::new(held);
-    let listener = emitter.all().on(async move |_: &AnyEvent| drop(held));
+    let listener = emitter.all().on(async move |_: &AnyEvent| drop(Arc::clone(&held)));
     (0..2).for_each(|_| now(emitter.emit(Number(1)), &wakes));
     assert!(!was_dropped());
     now(listener.off(), &wakes);
@@ -162,7 +162,7 @@ fn a_handler_is_dropped_with_its_listener_after_overlapping_emits() {
     let emitter = waiting_emitter(1);
     let (held, was_dropped) = Held::new();
     let held = Arc::new(held);
-    let listener = emitter.on(async move |_: &Number| drop(held));
+    let listener = emitter.on(async move |_: &Number| drop(Arc::clone(&held)));
     overlap(&emitter, 8);
 
     now(listener.off(), &Wakes::new());

@@ -235,10 +235,11 @@ fn an_emitter_matches_a_list_model() {
                         (emitter.downgrade(), Arc::clone(&holds), journal.clone());
                     let whole = (weak.clone(), Arc::clone(&all), journal.clone());
                     let handler = async move |step: &Step| {
-                        handle(id, does, weak, all, journal, step).await;
+                        handle(id, does, weak.clone(), Arc::clone(&all), journal.clone(), step)
+                            .await;
                     };
                     let of_whole = async move |event: &AnyEvent| {
-                        let (weak, all, journal) = whole;
+                        let (weak, all, journal) = whole.clone();
                         let step = event.get::<Step>().unwrap();
                         handle(id, does, weak, all, journal, step).await;
                     };

@@ -76,7 +76,7 @@ async fn a_views_listeners_run_as_a_group<R: Runtime>(_rt: R) {
     let view = emitter.of::<Number>().filter(|_| true);
     let joined = view.clone();
     let late = note("added during the emit");
-    emitter.on(async move |_: &Number| drop(joined.on(late)));
+    emitter.on(async move |_: &Number| drop(joined.on(late.clone())));
     view.on(note("first"));
     emitter.on(note("second"));
     view.on(note("third"));

@@ -142,6 +142,8 @@ mod threads {
             let (rt, threads) = (rt.clone(), threads.clone());
             let (begun, released) = (Arc::clone(&begun), released.clone());
             async move |_: u32| {
+                let begun = Arc::clone(&begun);
+                let released = released.clone();
                 let call = threads.run_blocking(move || {
                     begun.fetch_add(1, Ordering::SeqCst);
                     block_on(released.passed());

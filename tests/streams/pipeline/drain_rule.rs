@@ -144,7 +144,8 @@ impl Plan {
         &mut self,
         concurrency: u64,
         holds: u64,
-    ) -> impl Fn(u64) -> Reply<Result<u64, String>> + Clone + use<> {
+    ) -> impl Fn(u64) -> Reply<Result<u64, String>> + AsyncFn(u64) -> Result<u64, String> + Clone + use<>
+    {
         let call = self.calls(concurrency, holds, None);
         move |item| call().map(move |()| Ok(item)).boxed()
     }
@@ -154,7 +155,8 @@ impl Plan {
         &mut self,
         concurrency: u64,
         hung: &Arc<AtomicU64>,
-    ) -> impl Fn(u64) -> Reply<Result<u64, String>> + Clone + use<> {
+    ) -> impl Fn(u64) -> Reply<Result<u64, String>> + AsyncFn(u64) -> Result<u64, String> + Clone + use<>
+    {
         let call = self.each_item(concurrency, concurrency);
         let hangs = self.rng.pick(&[true, false]).then_some(self.rng.below(30));
         let hung = Arc::clone(hung);

@@ -142,7 +142,7 @@ fn single_items(world: &World) -> Stages {
         )
         .retry(&world.rt, retry)
         .try_dead_letter(async move |letter: Letter<Value, String>| {
-            sink.call(1, letter.item).await.map(drop)
+            sink.clone().call(1, letter.item).await.map(drop)
         })
         .flat_map(|value| vec![value.clone(); (value.id() % 4) as usize])
         .map_async(Parallel::unordered(2), Blocking::new(&world.rt, Ok::<Value, String>))
@@ -166,7 +166,7 @@ fn batches(world: &World) -> Stages {
         .by_key(world.size(), |value| value.id() % 3)
         .retry(&world.rt, retry)
         .try_dead_letter(async move |letter: Letter<Value, String>| {
-            sink.call(1, letter.item).await.map(drop)
+            sink.clone().call(1, letter.item).await.map(drop)
         })
         .batch(world.batch(), move |values| merger.clone().call(2, Value::merge(values)))
         .flat_map(Value::split)

@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
+use mtaio::callback::NoArgCallback;
 use mtaio::error::{find_cause, is_timed_out};
 use mtaio::supervisor::{NextStep, Restart, Supervisor, Trigger, TriggerError};
 use mtaio::time::{Deadline, timeout};
@@ -46,7 +47,7 @@ fn supervisor(rt: &impl Runtime) -> Supervisor {
 fn on_demand<F, E>(
     rt: &impl Runtime,
     tasks: &Supervisor,
-    job: impl FnOnce() -> F + Clone + Send + 'static,
+    job: impl NoArgCallback<Future = F, Output = Result<(), E>> + Send + 'static,
 ) -> Trigger
 where
     F: Future<Output = Result<(), E>> + Send + 'static,

@@ -143,7 +143,7 @@ async fn a_dropped_cascade_drops_its_attempt<R: Runtime>(rt: R) {
     let (held, dropped) = Held::new();
     let held = Arc::new(held);
     let never = cascade(&rt, [HOUR], async move |_: Step| {
-        let _held = held;
+        let _held = Arc::clone(&held);
         pending::<Result<(), Infallible>>().await
     });
     let mut trying = Box::pin(IntoFuture::into_future(never.expect("valid settings")));

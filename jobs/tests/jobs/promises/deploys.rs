@@ -137,7 +137,7 @@ impl Service {
         let schedule = self.configure_schedule(queue.schedule(CRON, KINDS[0], self.make_runs()));
         let _schedule = schedule.map(|schedule| schedule.start().unwrap());
         let context = self.context(vec![info_of(&queue, &EMPTY)]);
-        let run = queue.run(settings.workers, move |job: Job<Task>| handle(job, context));
+        let run = queue.run(settings.workers, move |job: Job<Task>| handle(job, context.clone()));
         let run = run.until(&self.stop).drain_within(DRAIN);
         if settings.mode == Mode::SpawnedQueue { run.spawned().await } else { run.await }
     }
@@ -146,7 +146,7 @@ impl Service {
         let app = self.app.clone();
         let jobs = Jobs::builder(&self.host, Arc::clone(&self.store))
             .before_push(hooks::before_push)
-            .around_attempt(move |attempt| hooks::around_attempt(app, attempt))
+            .around_attempt(move |attempt| hooks::around_attempt(app.clone(), attempt))
             .defaults(|queue| self.app.configure(queue))
             .register(handle::<Task>)
             .register(handle::<Other>)

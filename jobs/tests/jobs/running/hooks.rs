@@ -4,7 +4,9 @@ use std::panic::resume_unwind;
 use std::sync::Arc;
 
 use anyhow::Result;
-use mtaio_jobs::{GiveUp, Job, JobExt, JobKind, JobState, Jobs, JobsBuilder, MemoryStore};
+use mtaio_jobs::{
+    GiveUp, Job, JobExt, JobKind, JobState, Jobs, JobsBuilder, MemoryStore, PendingAttempt,
+};
 use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::log::set_subscriber;
@@ -155,7 +157,7 @@ fn attempt_hooks_nest_and_change_no_outcome() {
 fn a_hook_that_panics_or_hangs_fails_its_attempt() {
     Sim::run(0, async |sim| {
         let app = open(&sim, &Notes::default(), |jobs| {
-            jobs.around_attempt(|attempt| match attempt.id() {
+            jobs.around_attempt(|attempt: PendingAttempt| match attempt.id() {
                 "panicked" => resume_unwind(Box::new("planted")),
                 _ => std::future::pending(),
             })

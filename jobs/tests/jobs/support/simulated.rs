@@ -53,7 +53,9 @@ where
     F: Future<Output = anyhow::Result<()>> + Send + 'static,
 {
     let (queue, rt) = (queue.clone(), sim.clone());
-    let work = move |job| Box::pin(work(job, rt)) as futures_util::future::BoxFuture<'static, _>;
+    let work = move |job| {
+        Box::pin(work.clone()(job, rt.clone())) as futures_util::future::BoxFuture<'static, _>
+    };
     sim.spawn(async move { queue.run(workers, work).await })
 }
 

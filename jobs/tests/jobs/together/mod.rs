@@ -158,6 +158,7 @@ impl World {
         test: impl Future<Output = ()> + 'a,
     ) -> impl Future<Output = RunSummary> + 'a {
         let stop = CancellationToken::new();
+        let handler = move |job: Job<String>| handler(job);
         let run =
             queue.run(workers, handler).until(&stop).drain_within(Duration::ZERO).into_future();
         let test = async move {

@@ -21,7 +21,7 @@ async fn replaced_values(rt: &impl Runtime, concurrency: usize, permits: u32) ->
     let limiter = ConcurrencyLimiter::new(rt, permits).unwrap();
     let shared = (rt.clone(), Arc::clone(&version), sent.clone(), limiter);
     let save = async move |(_, value): (u32, u32)| {
-        let (rt, version, sent, limiter) = shared;
+        let (rt, version, sent, limiter) = shared.clone();
         let _permit = limiter.acquire().await?;
         sent.push(value < version.load(SeqCst));
         rt.sleep(ms(100)).await;
@@ -55,7 +55,7 @@ fn no_slot_is_lost_to_a_panic_a_hang_or_a_slow_call() {
         let running = Census::default();
         let shared = (rt.clone(), Log::new(), saved.clone(), running.clone());
         let save = async move |(key, is_incident): (u32, bool)| {
-            let (rt, calls, saved, running) = shared;
+            let (rt, calls, saved, running) = shared.clone();
             let _running = running.enter();
             let call = async {
                 match if is_incident { calls.push(()) % 10 } else { 9 } {
@@ -91,7 +91,7 @@ fn one_slot(rt: &impl Runtime) -> (Debouncer<u32, ()>, Log<u32>) {
     let calls = Log::new();
     let shared = (rt.clone(), calls.clone());
     let save = async move |(key, ()): (u32, ())| {
-        let (rt, calls) = shared;
+        let (rt, calls) = shared.clone();
         let call = calls.push(key);
         rt.sleep(SECOND).await;
         if key == 0 && call == 1 { Err("down") } else { Ok(()) }
@@ -135,7 +135,7 @@ async fn a_flush_restarts_the_backoff_of_a_key_that_waits_for_its_turn<R: Runtim
     for is_one_key in [false, true] {
         let shared = (rt.clone(), Log::new());
         let save = async move |(key, ()): (u32, ())| {
-            let (rt, calls) = shared;
+            let (rt, calls) = shared.clone();
             if key == 0 {
                 return if calls.push(()) <= 6 { Err("down") } else { Ok(()) };
             }

@@ -154,7 +154,7 @@ async fn follows_the_model(rt: Sim) {
         .backoff(Backoff::constant(plan.backoff))
         .on_error(move |key, error| _ = reported.push((*key, GiveUp::is_in(error))))
         .build(async move |(key, value): (usize, usize)| {
-            let (rt, plan, calls) = shared;
+            let (rt, plan, calls) = shared.clone();
             let (latency, outcome) =
                 plan.script(key, calls[key].push((rt.now() - begun, value)) - 1);
             rt.sleep(latency).await;

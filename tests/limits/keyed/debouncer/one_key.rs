@@ -24,7 +24,7 @@ fn autosave(rt: &impl Runtime) -> (Debouncer<u32, &'static str>, Log<Call>) {
     let calls = Log::new();
     let shared = (rt.clone(), calls.clone());
     let save = async move |(key, value): (u32, &'static str)| {
-        let (rt, calls) = shared;
+        let (rt, calls) = shared.clone();
         calls.push(((rt.now() - begun).as_secs(), key, value));
         rt.sleep(SECOND).await;
         match value {

@@ -253,7 +253,7 @@ async fn follows_the_model(rt: Sim) {
 
     let shared = (rt.clone(), Arc::clone(&plan), calls.clone());
     let save = async move |(key, value): (usize, usize)| {
-        let (rt, plan, calls) = shared;
+        let (rt, plan, calls) = shared.clone();
         let (latency, outcome) = plan.script(calls.push((rt.now() - begun, key, value)) - 1);
         rt.sleep(latency).await;
         match outcome {

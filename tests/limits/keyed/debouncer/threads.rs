@@ -49,7 +49,7 @@ async fn every_newest_value_is_saved_or_returned<R: Runtime>(rt: R) {
     let builder = Debouncer::builder(&rt, ms(2)).max_delay(ms(5)).max_keys(MAX_KEYS);
     let builder = builder.backoff(Backoff::constant(ms(2)));
     let debouncer = builder.build(async move |(key, value): (usize, u32)| {
-        let (rt, running, saved) = shared;
+        let (rt, running, saved) = shared.clone();
         let _running = running[key].enter();
         rt.sleep(ms(rt.entropy() % 4)).await;
         if rt.entropy() % 3 == 0 {
@@ -128,7 +128,7 @@ async fn saved_rows_are_current_and_deleted_rows_stay_deleted<R: Runtime>(rt: R)
     let shared = (rt.clone(), Arc::clone(&rows), running.clone());
     let builder = Debouncer::builder(&rt, ms(2)).concurrency(2).backoff(Backoff::constant(ms(1)));
     let debouncer = builder.build(async move |(key, value): (usize, u32)| {
-        let (rt, rows, running) = shared;
+        let (rt, rows, running) = shared.clone();
         let _running = (running.enter(), rows[key].calls.enter());
         rt.sleep(ms(rt.entropy() % 4)).await;
         if rt.entropy() % 3 == 0 {

@@ -89,7 +89,7 @@ async fn callers_get_what_their_batches_returned<R: Runtime>(rt: R) {
     let running = Census::default();
     let shared = (rt.clone(), Arc::clone(&batches), running.clone());
     let batcher = Batcher::builder_keyed(&rt, async move |keys| {
-        let (rt, batches, running) = shared;
+        let (rt, batches, running) = shared.clone();
         let _running = running.enter();
         load(&rt, &batches, keys).await
     });

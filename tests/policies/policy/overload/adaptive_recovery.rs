@@ -45,6 +45,7 @@ async fn recovery_from_a_slowdown(rt: Sim) -> f64 {
         let rt = rt.clone();
         let service = service.clone();
         let attempt = async move |_| {
+            let service = service.clone();
             let work = rt.spawn_isolated(async move { service.call().await });
             work.detach_on_drop().await.unwrap()
         };

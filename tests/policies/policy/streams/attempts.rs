@@ -105,8 +105,7 @@ fn a_fallback_can_stream_under_another_policy() {
         let (server, permits) = (Server::new(&rt), ConcurrencyLimiter::new(&rt, 1).unwrap());
         let backup = Policy::builder(&rt).concurrency_limit(&permits).build().unwrap().boxed();
         let other = server.clone();
-        let fallback =
-            Fallback::with(move |_: Error| async move { other.call(&backup, &[WHOLE]).await });
+        let fallback = Fallback::with(async move |_: Error| other.call(&backup, &[WHOLE]).await);
         let policy = Policy::builder(&rt).fallback(fallback).build().unwrap().boxed();
         let mut reply = server.call(&policy, &[&[Fail]]).await.unwrap();
         assert_eq!(permits.stats().in_use, 1);

@@ -62,7 +62,7 @@ fn a_panic_in_the_function_or_in_a_clone_is_retried() {
 
         let captured = PanicsInClone(Once::default());
         let in_clone = async move |_| {
-            let _captured = captured;
+            let _captured = &captured;
             anyhow::Ok(())
         };
         is_retried(BatchWriter::builder(&rt, 1).build(in_clone, |_| true).unwrap(), 1).await;
@@ -166,7 +166,7 @@ fn panics_in_destructors_are_contained() {
         // The writer holds the last reference to each item, and to the function's bomb.
         let captured = Arc::new(Bomb("the function, on purpose"));
         let write = async move |items: Vec<Arc<Bomb>>| {
-            let _captured = captured;
+            let _captured = &captured;
             if items.len() == 2 {
                 return anyhow::Ok(());
             }
