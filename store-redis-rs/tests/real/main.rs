@@ -46,7 +46,7 @@ async fn node_with<C>(on: &On, connection: C) -> RedisRsNode<C>
 where
     C: ConnectionLike + Clone + Send + Sync + 'static,
 {
-    let connect = async move || Ok::<_, Infallible>(connection);
+    let connect = async move || Ok::<_, Infallible>(connection.clone());
     let Ok(node) = RedisRsNode::connect(&on.rt, connect).await;
     node.with_timeout(PATIENCE)
 }
@@ -183,7 +183,7 @@ fn a_dead_connection_is_replaced() {
             opener.port.store(server.port(), Ordering::Relaxed);
             let connect = {
                 let opener = opener.clone();
-                move || opener.open()
+                move || opener.clone().open()
             };
             // In a task, to check that the future is `Send`.
             let rt = on.rt.clone();
@@ -233,7 +233,8 @@ fn a_manager_whose_login_has_failed_is_replaced() {
             let client = Client::open(format!("redis://shop:secret@127.0.0.1:{}", server.port()));
             let client = client.unwrap();
             let config = redis::aio::ConnectionManagerConfig::new().set_number_of_retries(1);
-            let connect = move || ConnectionManager::new_with_config(client, config);
+            let connect =
+                move || ConnectionManager::new_with_config(client.clone(), config.clone());
             let node = RedisRsNode::connect(&on.rt, connect).await.unwrap().with_timeout(ms(500));
             on.until_reachable(&node).await;
 
