@@ -38,7 +38,7 @@ async fn a_failure_gets_a_series_after_many_tasks_are_done<R: Runtime>(rt: R) {
     rt.sleep(SECOND * 60).await;
     assert_eq!(errors(&registry, "late import"), Some(1.0));
     assert_eq!((tasks.stats().tasks.len(), registry.stats().refused), (100, 0));
-    tasks.shutdown(SECOND).strict().await.unwrap();
+    tasks.shutdown(SECOND).await.unwrap();
 }
 
 async fn the_counters_of_a_shared_name_never_go_down<R: Runtime>(rt: R) {

@@ -52,7 +52,7 @@ pub async fn run(rt: &impl Network, signal: impl Future) -> Result<(), Box<dyn E
             self_test(rt, &service, connector(rt.clone(), address), &stop).await?;
         }
         closing.cancel();
-        tasks.shutdown(DRAIN).strict().await?;
+        tasks.shutdown(DRAIN).await?;
         println!("no requests in flight");
         Ok::<_, Box<dyn Error>>(())
     });

@@ -66,5 +66,5 @@ async fn run(
     tasks.try_spawn_once("server", server.serve(hooks.routes(), &stop));
     tasks.try_spawn_once("jobs", async move { hooks.deliver(&stop).await.into_result().map(drop) });
     let signal = pin!(signal); // Outlives a drain that begins without a signal.
-    Ok(tasks.run_until(signal, Duration::from_secs(15)).strict().await?)
+    Ok(tasks.run_until(signal, Duration::from_secs(15)).await?)
 }

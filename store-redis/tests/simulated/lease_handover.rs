@@ -18,7 +18,7 @@ fn lease(rt: &Sim, client: &Client) -> Lease {
     Lease::builder(&client.leases(), "work").build(rt).unwrap()
 }
 
-/// The job ignores the stop token, as in the guide. The stop may also arrive while the lease is being
+/// The job ignores the stop token. The stop may also arrive while the lease is being
 /// acquired.
 #[test]
 fn the_lease_is_free_when_the_shutdown_returns() {
@@ -29,7 +29,7 @@ fn the_lease_is_free_when_the_shutdown_returns() {
             let job = async |_fence| pending::<Result<(), String>>().await;
             tasks.try_spawn("work", lease(&rt, &leader).leading(&stop, job));
             rt.sleep(ms(running)).await;
-            tasks.shutdown(ms(running)).await.unwrap();
+            assert!(tasks.shutdown(ms(running)).report().await.failed.is_empty());
             // The process exits.
             leader.set(Condition::Gone);
             let next = lease(&rt, &client).try_acquire().await.unwrap();
@@ -50,7 +50,7 @@ fn a_shutdown_does_not_wait_long_for_a_silent_server() {
         rt.sleep(ms(100)).await;
         client.set(Condition::Silent);
         let began = rt.now();
-        tasks.shutdown(Duration::ZERO).await.unwrap();
+        assert!(tasks.shutdown(Duration::ZERO).report().await.failed.is_empty());
         assert_eq!(rt.now() - began, Duration::from_secs(2));
         rt.sleep(Duration::from_secs(60)).await;
     });

@@ -50,7 +50,7 @@ fn a_supervisor_warns_about_stuck_tasks() {
         let tasks = Supervisor::new(&blocked, &CancellationToken::new());
         tasks.spawn("consumer", pending);
 
-        tasks.shutdown(Duration::ZERO).await.unwrap();
+        tasks.shutdown(Duration::ZERO).await.unwrap_err();
         rt.sleep(LONG).await;
     });
     assert_eq!(lines, [format!("{WARNING} finished=0 cancelled=0 stuck=\"consumer\"")]);

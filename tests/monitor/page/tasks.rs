@@ -33,7 +33,7 @@ pub(super) fn the_age_of_a_periodic_run_is_shown(browser: &mut Browser) {
         let html = page.html();
 
         monitor.shutdown().await;
-        tasks.shutdown(Duration::ZERO).await.unwrap();
+        tasks.shutdown(Duration::ZERO).await.unwrap_err();
         html
     });
     open_saved(browser, "tasks", &html);
@@ -72,6 +72,6 @@ pub(super) fn a_run_that_hangs_is_not_green(browser: &mut Browser) {
         assert!(matches!(tab.extent(".tasks", GREEN), (0, 38..=42)));
         assert_eq!(tab.browser.text(".tasks td.state.info"), "busy for 6 min");
         tab.close();
-        tasks.shutdown(Duration::ZERO).await.unwrap();
+        tasks.shutdown(Duration::ZERO).await.unwrap_err();
     });
 }

@@ -73,7 +73,7 @@ fn on_end_skips_the_expected_successes_during_a_shutdown() {
         tasks.try_spawn_until_ok("backfill", work.clone());
         tasks.try_spawn_every("refresh", MINUTE, work).unwrap();
 
-        tasks.run_until(rt.sleep(SECOND), MINUTE).strict().await.unwrap();
+        tasks.run_until(rt.sleep(SECOND), MINUTE).await.unwrap();
         assert_eq!(Vec::from_iter(ended.try_iter()), ["consumer"]);
     });
 }

@@ -120,7 +120,7 @@ fn a_shutdown_during_a_hang_still_hands_over() {
     simulate(async || {
         MAILER.hang_once();
         let [a, _b] = start().await;
-        a.shut_down().await?;
+        a.shut_down().await.unwrap_err();
 
         sleep(15 * SECOND).await;
         assert!(sole_leader().await > MAILER.called()[0]);

@@ -48,7 +48,8 @@ impl Instance {
     }
 
     async fn stop(&self) {
-        self.tasks.shutdown(SECOND).await.expect("the task should not fail");
+        let report = self.tasks.shutdown(SECOND).report().await;
+        assert!(report.failed.is_empty() && report.failed_during_shutdown.is_empty(), "{report:?}");
     }
 }
 

@@ -106,14 +106,14 @@ async fn drain_without_a_signal(form: String) -> anyhow::Result<()> {
     match &*form {
         "pinned" => {
             let mut signal = pin!(shutdown_signal()?);
-            tasks.run_until(&mut signal, LONG).strict().await?;
+            tasks.run_until(&mut signal, LONG).await?;
             signal.await;
         }
-        "run_until" => tasks.run_until(shutdown_signal()?, LONG).strict().await?,
+        "run_until" => tasks.run_until(shutdown_signal()?, LONG).await?,
         _ => {
             stop.cancel_on(&rt, shutdown_signal()?);
             let spare = is_kept.then(shutdown_signal).transpose()?;
-            tasks.run_until(stop.cancelled(), LONG).strict().await?;
+            tasks.run_until(stop.cancelled(), LONG).await?;
             OptionFuture::from(spare).await;
         }
     }

@@ -265,14 +265,18 @@ fn no_caller_hangs_wherever_the_task_is_dropped() {
         let job = async move || mtaio::time::sleep(&inner, ms(5)).await;
         let trigger = tasks.try_spawn_at_fixed_rate(WORKER, rt.now(), HOUR, job).unwrap();
         let mut is_gone = false;
+        let mut is_cut_off = false;
         for _ in 0..3 {
             match trigger.run_now().await {
                 Err(TriggerError::ShutDown) => is_gone = true,
-                Err(TriggerError::CutOff) if !is_gone => is_gone = true,
+                Err(TriggerError::CutOff) if !is_gone => (is_gone, is_cut_off) = (true, true),
                 result => assert!(result.is_ok() && !is_gone, "{result:?}"),
             }
         }
-        tasks.shutdown(LONG).await.unwrap();
+
+        // The scheduled run can be cut off too, and no caller waits for that one.
+        let result = tasks.shutdown(LONG).await;
+        assert!(if is_cut_off { result.is_err() } else { result.is_ok() || is_gone }, "{result:?}");
     });
 }
 
@@ -351,7 +355,7 @@ async fn a_run_that_is_cancelled_is_cut_off<R: Runtime>(rt: R) {
         if is_dropped {
             drop(tasks);
         } else {
-            tasks.shutdown(Duration::ZERO).await.unwrap();
+            tasks.shutdown(Duration::ZERO).await.unwrap_err();
         }
         assert!(matches!(current.await, Err(TriggerError::CutOff)));
         assert!(matches!(trigger.run_now().await, Err(TriggerError::ShutDown)));

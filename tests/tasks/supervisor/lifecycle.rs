@@ -22,7 +22,7 @@ on_every_runtime!(
     a_task_that_ends_is_restarted,
     a_task_that_fails_too_often_stops_the_service,
     a_task_without_restarts_stops_the_service_immediately,
-    a_stop_is_not_a_failure,
+    no_task_is_restarted_after_a_stop,
     a_task_that_was_handed_over_before_the_stop_is_started,
     a_scope_stops_its_tasks_before_it_closes_what_they_use,
     a_scope_reports_a_task_that_ran_out_of_restarts,
@@ -48,6 +48,12 @@ async fn until(starts: Arc<AtomicUsize>, last: usize, reached: CancellationToken
         reached.cancel();
         std::future::pending::<()>().await;
     }
+}
+
+/// Shuts down a supervisor whose only task ignores the token.
+async fn assert_is_cut_off(tasks: &Supervisor) {
+    let error = tasks.shutdown(ms(1)).await.unwrap_err().to_string();
+    assert!(error.contains("the shutdown timed out"), "{error}");
 }
 
 async fn a_task_that_ends_is_restarted<R: Runtime>(rt: R) {
@@ -87,7 +93,7 @@ async fn a_task_that_ends_is_restarted<R: Runtime>(rt: R) {
     let series = "mtaio_supervisor_restarts_total{name=\"background\",task=\"worker\"} 3";
     assert!(text.contains(series), "{text}");
     assert!(!stop.is_cancelled());
-    tasks.shutdown(ms(1)).await.unwrap();
+    assert_is_cut_off(&tasks).await;
 }
 
 async fn a_task_that_fails_too_often_stops_the_service<R: Runtime>(rt: R) {
@@ -163,7 +169,7 @@ async fn a_job_runs_again_after_errors_and_a_stop_ends_its_pause<R: Runtime>(rt:
     assert!(refused.unwrap_err().to_string().starts_with("invalid `pause`: 0ns, expected"));
 }
 
-async fn a_stop_is_not_a_failure<R: Runtime>(rt: R) {
+async fn no_task_is_restarted_after_a_stop<R: Runtime>(rt: R) {
     let (stop, ends) = (CancellationToken::new(), Arc::new(Mutex::new(Vec::new())));
     let told = Arc::clone(&ends);
     let tasks = Supervisor::new(&rt, &stop).restart(Restart::never()).unwrap();
@@ -181,7 +187,7 @@ async fn a_stop_is_not_a_failure<R: Runtime>(rt: R) {
     });
     eventually(&rt, "both run", || tasks.stats().tasks.iter().all(|task| task.is_running)).await;
     stop.cancel();
-    tasks.shutdown(LONG).await.unwrap();
+    assert_eq!(tasks.shutdown(LONG).await.unwrap_err().name().to_string(), "client");
     assert!(tasks.stats().tasks.iter().all(|task| task.restarts == 0 && !task.is_running));
     let mut ends = std::mem::take(&mut *ends.lock().unwrap());
     ends.sort_by(|(_, one), (_, other)| one.cmp(other));
@@ -271,7 +277,7 @@ async fn a_task_that_does_not_stop_is_cancelled<R: Runtime>(rt: R) {
     let tasks = Supervisor::new(&rt, &CancellationToken::new());
     let alive = spawn_endless(&tasks);
     eventually(&rt, "the task runs", || tasks.stats().tasks[0].is_running).await;
-    tasks.shutdown(ms(1)).await.unwrap();
+    assert_is_cut_off(&tasks).await;
     eventually(&rt, "the task is dropped", || Arc::strong_count(&alive) == 1).await;
 }
 
@@ -309,7 +315,7 @@ async fn panics_of_destructors_and_hooks_are_contained<R: Runtime>(rt: R) {
     });
     reached.cancelled().await;
     assert_eq!(tasks.stats().tasks[0].panics, 2);
-    tasks.shutdown(ms(1)).await.unwrap();
+    assert_is_cut_off(&tasks).await;
 }
 
 async fn a_panic_during_a_restart_counts_as_another_failure<R: Runtime>(rt: R) {
@@ -331,7 +337,7 @@ async fn a_panic_during_a_restart_counts_as_another_failure<R: Runtime>(rt: R) {
     let stats = &tasks.stats().tasks[0];
     assert_eq!((stats.restarts, stats.errors, stats.panics), (2, 0, 1));
     assert!(!stop.is_cancelled());
-    tasks.shutdown(ms(1)).await.unwrap();
+    assert_is_cut_off(&tasks).await;
 }
 
 async fn the_deadline_of_the_caller_ends_no_task<R: Runtime>(rt: R) {

@@ -5,4 +5,4 @@ mod lifecycle;
 mod reports;
 mod restarts;
 mod run_age;
-mod strict;
+mod unfinished;

@@ -16,7 +16,7 @@ on_every_runtime!(
     seeds = 50;
     run_until_returns_the_failure_beside_a_shutdown,
     run_until_returns_a_failure_that_a_shutdown_has_returned,
-    a_failed_last_flush_is_reported_but_is_no_error,
+    a_failed_last_flush_is_reported_once,
 );
 
 in_virtual_time!(
@@ -100,7 +100,7 @@ async fn concurrent_shutdowns_both_wait_for_cleanups<R: Runtime>(rt: R) {
     join(join(shutdown(), shutdown()), release).await;
 }
 
-async fn a_failed_last_flush_is_reported_but_is_no_error<R: Runtime>(rt: R) {
+async fn a_failed_last_flush_is_reported_once<R: Runtime>(rt: R) {
     let stop = CancellationToken::new();
     let tasks = Supervisor::new(&rt, &stop);
     for (name, result) in [("audit log", Err("disk full")), ("metrics", Ok(()))] {
@@ -114,7 +114,7 @@ async fn a_failed_last_flush_is_reported_but_is_no_error<R: Runtime>(rt: R) {
     let report = tasks.run_until(async {}, LONG).report().await;
     let failures: Vec<_> = report.failed_during_shutdown.iter().map(ToString::to_string).collect();
     assert_eq!(failures, ["task `audit log` ended: it failed: disk full"]);
-    report.into_result().unwrap();
+    assert_eq!(report.into_result().unwrap_err().to_string(), failures[0]);
     assert!(tasks.shutdown(LONG).report().await.failed_during_shutdown.is_empty());
 }
 

@@ -124,7 +124,7 @@ fn a_restart_counts_toward_the_limit_up_to_the_end_of_its_window() {
             let restart = Restart::new().backoff(Backoff::constant(delay)).give_up_after(1, ms(50));
             let tasks = Supervisor::new(&rt, &CancellationToken::new()).restart(restart).unwrap();
             tasks.try_spawn("consumer", async || Err("no connection"));
-            tasks.run_until(rt.sleep(ms(500)), LONG).await.is_err()
+            !tasks.run_until(rt.sleep(ms(500)), LONG).report().await.failed.is_empty()
         })
     };
 

@@ -47,7 +47,7 @@ fn the_oldest_hung_run_of_a_name_shows_until_it_is_cancelled_but_is_no_problem()
         assert_eq!(age(&registry, "sync"), Some(3_600.0));
         assert!(page.problems().is_empty());
 
-        tasks.shutdown(SECOND).await.unwrap();
+        tasks.shutdown(SECOND).await.unwrap_err();
         assert_eq!(age(&registry, "sync"), Some(0.0));
     });
 }

@@ -1,6 +1,6 @@
-//! `Shutdown::strict`.
+//! A shutdown fails unless every task has finished its work.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail")]
+#![allow(clippy::expect_used, clippy::unwrap_used, reason = "a test may fail")]
 
 use std::error::Error;
 use std::future::pending;
@@ -102,15 +102,14 @@ async fn check(rt: Sim, kind: Kind, exit: Exit, when: When) {
     }
 
     let case = (kind, exit, when);
-    let first = tasks.run_until(rt.sleep(ms(20)), ms(20)).strict().await;
-    let again = tasks.shutdown(LONG).strict().await;
+    let first = tasks.run_until(rt.sleep(ms(20)), ms(20)).await;
+    let again = tasks.run_until(async {}, LONG).await;
     for result in [first, again] {
         let reason = result.err().map(|failed| failed.reason().to_string());
         assert_eq!(reason.as_deref(), model(kind, exit, when), "{case:?}");
     }
 
-    let plain = tasks.run_until(async {}, LONG).await;
-    assert_eq!(plain.is_err(), matches!(case, (Kind::Once, _, When::Before)), "{case:?}");
+    tasks.shutdown(LONG).await.expect("a cleanup should not repeat the error");
 }
 
 async fn a_failed_last_flush_is_an_error<R: Runtime>(rt: R) {
@@ -124,7 +123,7 @@ async fn a_failed_last_flush_is_an_error<R: Runtime>(rt: R) {
         });
     }
 
-    let main = rt.spawn(async move { tasks.run_until(async {}, LONG).strict().await });
+    let main = rt.spawn(async move { tasks.run_until(async {}, LONG).await });
     let failed = main.await.unwrap().unwrap_err();
     assert_eq!(failed.to_string(), "task `audit log` ended: it failed: disk full");
 }
@@ -134,7 +133,7 @@ async fn a_crash_that_races_with_the_shutdown_is_an_error<R: Runtime>(rt: R) {
     let tasks = Supervisor::new(&rt, &CancellationToken::new()).restart(restart).unwrap();
     tasks.try_spawn("worker", async || Err("offline"));
 
-    let failed = tasks.run_until(rt.sleep(ms(2)), LONG).strict().await.unwrap_err();
+    let failed = tasks.run_until(rt.sleep(ms(2)), LONG).await.unwrap_err();
     assert_eq!(failed.to_string(), "task `worker` ended: it failed: offline");
 }
 
@@ -151,7 +150,7 @@ async fn all_tasks_that_were_cut_off_are_named_however_an_earlier_shutdown_ended
         let earlier = timeout(&rt, ms(20), tasks.shutdown(limit)).await;
         assert_eq!(earlier.is_err(), limit == LONG);
 
-        let error = tasks.run_until(async {}, LONG).strict().await.unwrap_err().to_string();
+        let error = tasks.run_until(async {}, LONG).await.unwrap_err().to_string();
         assert!(error.ends_with(" `worker`, `server`"), "{error}");
         assert!(limit.is_zero() || !error.contains("statistics"), "{error}");
     }
@@ -163,10 +162,10 @@ async fn a_task_that_was_given_up_comes_first_and_keeps_its_error<R: Runtime>(rt
     tasks.try_spawn("worker", async || Err("offline"));
     tasks.try_spawn_once("server", async { Err(io::Error::other("port in use")) });
 
-    let failed = tasks.run_until(pending::<()>(), ms(10)).strict().await.unwrap_err();
+    let failed = tasks.run_until(pending::<()>(), ms(10)).await.unwrap_err();
     assert!(failed.source().is_some_and(<dyn Error>::is::<io::Error>), "{failed}");
 
-    let again = tasks.shutdown(LONG).strict().await.unwrap_err();
+    let again = tasks.run_until(async {}, LONG).await.unwrap_err();
     assert_eq!(again.to_string(), failed.to_string());
 }
 
@@ -186,7 +185,7 @@ async fn a_task_that_has_recovered_is_no_error<R: Runtime>(rt: R) {
         }
     });
 
-    tasks.run_until(rt.sleep(ms(1_000)), LONG).strict().await.unwrap();
+    tasks.run_until(rt.sleep(ms(1_000)), LONG).await.unwrap();
     assert_eq!(tasks.stats().tasks[0].restarts, 1);
 }
 
@@ -200,7 +199,7 @@ async fn idle_periodic_tasks_and_late_spawns_need_no_time<R: Runtime>(rt: R) {
 
     stop.cancel();
     tasks.spawn("late", pending);
-    tasks.shutdown(Duration::ZERO).strict().await.unwrap();
+    tasks.shutdown(Duration::ZERO).await.unwrap();
 }
 
 async fn a_destructor_that_panics_is_an_error<R: Runtime>(rt: R) {
@@ -212,6 +211,6 @@ async fn a_destructor_that_panics_is_an_error<R: Runtime>(rt: R) {
         stop.cancelled()
     });
 
-    let failed = tasks.shutdown(LONG).strict().await.unwrap_err();
+    let failed = tasks.shutdown(LONG).await.unwrap_err();
     assert_eq!(failed.to_string(), "task `writer` ended: it panicked: flush failed");
 }
