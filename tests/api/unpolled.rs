@@ -319,8 +319,8 @@ async fn tasks_and_pipelines(rt: DynRuntime) {
     let supervisor = async || {
         let supervisor = Supervisor::new(rt, &CancellationToken::new());
         let own = rt.clone();
-        let trigger =
-            supervisor.try_spawn_at_fixed_rate("task", rt.now(), 100 * LONG, move || work(&own));
+        let job = move || work(&own).map(|result| result.map(drop));
+        let trigger = supervisor.try_spawn_at_fixed_rate("task", rt.now(), 100 * LONG, job);
         rt.sleep(ms(1)).await;
         (supervisor, trigger.unwrap())
     };

@@ -46,7 +46,7 @@ async fn shop(rt: Tokio) {
 async fn periodic_task_with_a_policy(rt: Tokio) {
     let policy = default_policy(&rt);
     let tasks = Supervisor::new(&rt, &CancellationToken::new());
-    let sync = async move || policy.run(flaky).await.flatten_err();
+    let sync = async move || policy.run(flaky).await.flatten_err().map(drop);
     tasks.try_spawn_every("sync", MINUTE, sync).unwrap();
     rt.sleep(MINUTE / 2).await;
     assert_eq!(runs(), 2);

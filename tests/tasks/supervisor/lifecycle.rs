@@ -149,10 +149,10 @@ async fn a_job_runs_again_after_errors_and_a_stop_ends_its_pause<R: Runtime>(rt:
         1 => panic!("a bug"),
         5 => {
             last.cancel();
-            Ok("done")
+            Ok(())
         }
         run if run % 2 == 0 => Err("no connection"),
-        _ => Ok("done"),
+        _ => Ok(()),
     };
     tasks.try_spawn_every("refresh", ms(1), job).unwrap();
     reached.cancelled().await;

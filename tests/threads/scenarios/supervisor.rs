@@ -21,7 +21,10 @@ fn a_failed_task_stops_the_others() {
 fn on_demand(rt: &Rt, supervisor: &Supervisor) -> Result<(Trigger, Counter)> {
     let runs = Counter::default();
     let counted = runs.clone();
-    let job = async move || Ok::<_, String>(counted.increment());
+    let job = async move || {
+ counted.increment();
+ Ok::<_, String>(())
+};
     Ok((supervisor.try_spawn_at_fixed_rate("job", rt.now() + NEVER, NEVER, job)?, runs))
 }
 
