@@ -79,11 +79,11 @@ fn on_end_skips_the_expected_successes_during_a_shutdown() {
 }
 
 #[test]
-fn close_within_cancels_a_resource_at_its_share_of_the_time() {
+fn close_within_cancels_a_resource_at_half_of_the_time() {
     Sim::run(0, async |rt| {
         let start = rt.now();
         let clock = rt.clone();
-        let scope = ResourceScope::new(&rt).close_within(9 * SECOND).unwrap();
+        let scope = ResourceScope::new(&rt).close_within(8 * SECOND).unwrap();
         let service = scope.run(async |scope| {
             scope.defer("database", async || ());
             scope.defer("mail", async || ());
@@ -91,7 +91,7 @@ fn close_within_cancels_a_resource_at_its_share_of_the_time() {
         });
 
         let outcome = service.await;
-        assert_eq!(rt.now() - start, 3 * SECOND);
+        assert_eq!(rt.now() - start, 4 * SECOND);
         assert_eq!(outcome.close_errors.len(), 1);
         assert_eq!(outcome.close_errors[0].resource(), "workers");
     });

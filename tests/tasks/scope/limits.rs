@@ -6,7 +6,7 @@ use std::time::Duration;
 use mtaio::scope::{CloseError, CloseFailure};
 use mtaio::{Ambient, Instant, ResourceScope, Runtime, RuntimeExt};
 use mtaio_sim::{Diagnosis, Explore, Sim};
-use mtaio_test::{Bomb, lets_others_run, poll_once};
+use mtaio_test::{Bomb, in_virtual_time, lets_others_run, poll_once};
 
 use crate::scope::probe::Journal;
 
@@ -47,7 +47,7 @@ fn without_a_limit_a_hung_close_waits_forever() {
 }
 
 #[test]
-fn resources_share_the_time_limit_equally() {
+fn each_hang_halves_the_time_that_is_left() {
     Sim::explore(Explore::new(), |rt| async move {
         let journal = Journal::default();
         let scope = ResourceScope::new(&rt).close_within(ms(10)).unwrap();
@@ -59,41 +59,56 @@ fn resources_share_the_time_limit_equally() {
             scope.add("d", journal.thing("d").hangs());
         });
         let outcome = outcome.await;
-        // 4 resources share 10. Then c leaves its 2.5 to the others.
         let quarter = Duration::from_micros(2_500);
-        let half = Duration::from_micros(3_750);
-        let expected = [("d", quarter), ("b", half), ("a", half)];
+        let expected = [("d", ms(5)), ("b", quarter), ("a", quarter)];
         assert_eq!(timed_out(&outcome.close_errors), expected);
         assert_eq!(journal.lines(), ["drop d", "close c", "drop b", "drop a"]);
         assert_eq!(rt.now(), Instant::ZERO + ms(1_010));
         assert!(outcome.close_errors[0].is_timed_out());
-        let text = "`d` did not close: not done within 2.5ms";
+        let text = "`d` did not close: not done within 5ms";
         assert_eq!(outcome.close_errors[0].to_string(), text);
     });
 }
 
+async fn a_slow_flush_gets_half_of_the_time_however_many_resources_follow<R: Runtime>(rt: R) {
+    for others in [2, 100] {
+        let scope = ResourceScope::new(&rt).close_within(ms(30_000)).expect("valid limit");
+        for _ in 0..others {
+            let own = rt.clone();
+            scope.defer("connection", async move || own.sleep(ms(100)).await);
+        }
+        let own = rt.clone();
+        scope.defer("flush", async move || own.sleep(ms(14_000)).await);
+
+        scope.close().await.expect("the flush should have 15 s");
+    }
+}
+
+in_virtual_time!(a_slow_flush_gets_half_of_the_time_however_many_resources_follow);
+
 #[test]
 fn a_resource_always_gets_its_full_share() {
     Sim::explore(Explore::new().seeds(0..200), |rt| async move {
-        let count = 1 + rt.entropy() % 7;
-        let share = ms(4);
-        let limit = share * u32::try_from(count).unwrap();
+        let limit = ms(64);
         let scope = ResourceScope::new(&rt).close_within(limit).unwrap();
-        let mut hanging = 0;
-        for _ in 0..count {
-            let needed = Duration::from_nanos(rt.entropy() % 4_000_001);
-            if rt.entropy() % 3 == 0 {
-                hanging += 1;
-                scope.defer("hangs", pending::<()>);
-            } else {
-                let own = rt.clone();
-                scope.defer("in time", async move || own.sleep(needed).await);
-            }
+        let draw = |_| ms(rt.entropy() % 40) + Duration::from_nanos(1);
+        let needs = Vec::from_iter((0..=rt.entropy() % 7).map(draw));
+        for &needed in &needs {
+            let own = rt.clone();
+            scope.defer("file", async move || own.sleep(needed).await);
         }
+
+        let mut left = limit;
+        let mut expected = Vec::new();
+        for (others, &needed) in needs.iter().enumerate().rev() {
+            let share = if others == 0 { left } else { left / 2 };
+            expected.extend((needed > share).then_some(("file", share)));
+            left -= needed.min(share);
+        }
+
         let errors = scope.close().await.map_or_else(|errors| errors.into_vec(), |()| Vec::new());
-        assert_eq!(errors.len(), hanging);
-        assert!(timed_out(&errors).iter().all(|(name, given)| *name == "hangs" && *given >= share));
-        assert!(rt.now() <= Instant::ZERO + limit);
+        assert_eq!(timed_out(&errors), expected);
+        assert_eq!(rt.now(), Instant::ZERO + (limit - left));
     });
 }
 
@@ -109,7 +124,7 @@ fn an_immediate_close_succeeds_with_no_time_left() {
         scope.add("d", journal.thing("d").hangs());
         let errors = scope.close().await.unwrap_err().into_vec();
         let nanos = Duration::from_nanos;
-        assert_eq!(timed_out(&errors), [("d", nanos(0)), ("c", nanos(0)), ("b", nanos(1))]);
+        assert_eq!(timed_out(&errors), [("d", nanos(1)), ("c", nanos(0)), ("b", nanos(0))]);
         assert_eq!(journal.lines(), ["drop d", "drop c", "drop b", "close a"]);
     });
 }
@@ -140,9 +155,7 @@ fn a_resource_may_have_a_limit_of_its_own() {
             Ok::<_, mtaio::ConfigError>(())
         });
         let outcome = outcome.await;
-        let third = Duration::from_nanos(3_333_333);
-        let rest = Duration::from_nanos(10_000_000 - 3_333_333 - 2_000_000);
-        assert_eq!(timed_out(&outcome.close_errors), [("c", third), ("b", ms(2)), ("a", rest)]);
+        assert_eq!(timed_out(&outcome.close_errors), [("c", ms(5)), ("b", ms(2)), ("a", ms(3))]);
         assert_eq!(rt.now(), Instant::ZERO + ms(10));
     });
 }
