@@ -1,6 +1,5 @@
 //! Fails if `docker stop` can kill a program of the guide or a README while it is still draining.
 
-use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
@@ -11,13 +10,6 @@ const MAX_DRAIN: Duration = Duration::from_secs(9);
 
 /// This program waits for replies of several minutes, so its page must say how to get that much time.
 const LONG_DRAIN: &str = "docs/http/streaming.md#deploying-without-cutting-off-replies";
-
-/// The examples that run a supervisor until a signal.
-const SERVICES: [&str; 3] = [
-    "examples/seats/src/run.rs",
-    "examples/web_clients/src/bin/exchange_rates.rs",
-    "examples/webhooks/src/main.rs",
-];
 
 /// The methods whose last argument limits a drain.
 const METHODS: [&str; 4] = [".drain(", ".drain_within(", ".run_until(", ".shutdown("];
@@ -43,25 +35,6 @@ fn every_drain_ends_before_docker_kills_the_process() {
 
     assert!(checked > 20, "checked only {checked}");
     assert!(problems.is_empty(), "expected at most {MAX_DRAIN:?}:\n{}\n", problems.join("\n"));
-}
-
-/// A supervisor begins a drain when a task fails permanently. If the signal's future is dropped
-/// then, the first signal ends the process.
-#[test]
-fn every_drain_keeps_the_signals_future() {
-    let pages = pages().into_iter().flat_map(|path| Page::read(&path).unwrap().programs);
-    let mut programs = Vec::from_iter(pages.map(|program| (program.link, program.code)));
-    for path in SERVICES {
-        programs.push((path.into(), fs::read_to_string(Path::new(ROOT).join(path)).unwrap()));
-    }
-    let has_signal = |code: &str| code.contains("shutdown_signal") || code.contains("signal: impl");
-    programs.retain(|(_, code)| code.contains("Supervisor::new") && has_signal(code));
-
-    let keeps = ["let signal = pin!(", "let _signal = shutdown_signal()?", "Box::pin(signal)"];
-    assert!(programs.len() >= 10, "checked only {}", programs.len());
-    programs.retain(|(_, code)| !keeps.iter().any(|keep| code.contains(keep)));
-    let links = Vec::from_iter(programs.into_iter().map(|(link, _)| link));
-    assert!(links.is_empty(), "expected one of {keeps:?} in {links:#?}");
 }
 
 #[test]

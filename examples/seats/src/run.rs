@@ -25,8 +25,6 @@ const CLOSE: Duration = Duration::from_secs(6);
 /// task fails or is cut off during the shutdown.
 pub async fn run(rt: &impl Network, signal: impl Future) -> Result<(), Box<dyn Error>> {
     let (args, stop) = (Args::read()?, CancellationToken::new());
-    // It outlives a drain that begins without a signal. The self-test drops it, so Ctrl-C ends that.
-    let mut signal = args.serve.is_some().then_some(Box::pin(signal));
 
     // The scope closes resources in reverse order.
     let scope = ResourceScope::new(rt).close_within(CLOSE)?;
@@ -43,7 +41,7 @@ pub async fn run(rt: &impl Network, signal: impl Future) -> Result<(), Box<dyn E
             closing.cancel();
         }
 
-        if let Some(signal) = &mut signal {
+        if args.serve.is_some() {
             // A second signal ends the process at any time.
             stop.run_until_cancelled(signal).await;
             stop.cancel(); // `/ready` returns 503 from now on.

@@ -10,7 +10,6 @@
 
 use std::io;
 use std::path::{Path, PathBuf};
-use std::pin::pin;
 use std::time::Duration;
 
 use lexopt::{Arg, Parser, ValueExt};
@@ -65,6 +64,5 @@ async fn run(
     // Accepted events are in the store, so the workers don't have to outlast the server.
     tasks.try_spawn_once("server", server.serve(hooks.routes(), &stop));
     tasks.try_spawn_once("jobs", async move { hooks.deliver(&stop).await.into_result().map(drop) });
-    let signal = pin!(signal); // Outlives a drain that begins without a signal.
     Ok(tasks.run_until(signal, Duration::from_secs(15)).await?)
 }

@@ -1,11 +1,10 @@
 //! `shutdown_signal` of the adapters. The last signal ends the process, so each test runs in a copy of it.
 
 use std::future::Future;
-use std::pin::pin;
 use std::process::{self, Command};
+use std::time::Duration;
 use std::{env, io, thread};
 
-use futures::future::OptionFuture;
 use mtaio::CancellationToken;
 use mtaio::supervisor::Supervisor;
 use mtaio_test::process::this_binary;
@@ -14,6 +13,9 @@ use mtaio_tokio::{Tokio, shutdown_signal};
 
 const IS_COPY: &str = "MTAIO_SIGNALS";
 const DRAINED: &str = "the drain has ended";
+const NEXT: &str = "the next future has ended";
+/// A signal usually arrives within this time. The tests also pass if it takes longer.
+const DELIVERY: Duration = Duration::from_millis(200);
 const BOTH: &str = "both futures have ended";
 
 fn terminate() {
@@ -29,11 +31,8 @@ fn signals_end_the_futures_and_then_the_process<F: Future<Output = ()>>(
     signal: impl Fn() -> io::Result<F> + Send + 'static,
 ) {
     if env::var_os(IS_COPY).is_none() {
-        let mut copy = this_binary();
-        let ended = copy.args(["--exact", test, "--nocapture"]).env(IS_COPY, "1").output();
-        let ended = ended.expect("the process should start");
-        let text = String::from_utf8_lossy(&ended.stdout);
-        assert!(text.contains(BOTH) && ended.status.code() == Some(1), "{ended:?}");
+        let (text, code) = run_copy(test, "1");
+        assert!(text.contains(BOTH) && code == Some(1), "{code:?}, {text}");
         return;
     }
     watched(test, move || {
@@ -62,24 +61,53 @@ fn on_smol() {
     );
 }
 
-/// The two forms that "Shutdown" recommends, and the two that it warns of.
+/// Runs `test` in a copy of the process, and returns what it printed and its exit code.
+fn run_copy(test: &str, form: &str) -> (String, Option<i32>) {
+    let mut copy = this_binary();
+    let ended = copy.args(["--exact", test, "--nocapture"]).env(IS_COPY, form).output();
+    let ended = ended.expect("the process should start");
+    (String::from_utf8_lossy(&ended.stdout).into_owned(), ended.status.code())
+}
+
 #[test]
-fn a_drain_survives_a_late_signal_only_if_its_future_is_kept() {
+fn a_signal_that_finds_no_future_completes_the_next_and_a_second_one_exits() {
     const TEST: &str =
-        "runtime::signals::a_drain_survives_a_late_signal_only_if_its_future_is_kept";
+        "runtime::signals::a_signal_that_finds_no_future_completes_the_next_and_a_second_one_exits";
+    match env::var(IS_COPY).as_deref() {
+        Ok("tokio") => return watched(TEST, || signal_between_futures(shutdown_signal)),
+        Ok(_) => return watched(TEST, || signal_between_futures(mtaio_smol::shutdown_signal)),
+        Err(_) => {}
+    }
+
+    for runtime in ["tokio", "smol"] {
+        let (text, code) = run_copy(TEST, runtime);
+        assert!(text.contains(NEXT) && code == Some(1), "{runtime}: {code:?}, {text}");
+    }
+}
+
+fn signal_between_futures<F: Future<Output = ()>>(signal: impl Fn() -> io::Result<F>) {
+    let signal = || signal().expect("the signal handler should install");
+    drop(signal());
+    terminate();
+    thread::park_timeout(DELIVERY);
+
+    block_on(signal());
+    println!("{NEXT}");
+    terminate();
+    thread::park_timeout(LONG);
+}
+
+#[test]
+fn a_drain_that_began_without_a_signal_survives_the_first_one() {
+    const TEST: &str =
+        "runtime::signals::a_drain_that_began_without_a_signal_survives_the_first_one";
     if let Ok(form) = env::var(IS_COPY) {
         return watched(TEST, move || drain_without_a_signal(form).expect("it should drain"));
     }
 
-    for (form, survives) in
-        [("pinned", true), ("spare", true), ("run_until", false), ("cancel_on", false)]
-    {
-        let mut copy = this_binary();
-        let ended = copy.args(["--exact", TEST, "--nocapture"]).env(IS_COPY, form).output();
-        let ended = ended.expect("the process should start");
-        let has_drained = String::from_utf8_lossy(&ended.stdout).contains(DRAINED);
-        assert_eq!(has_drained, survives, "{form}: {ended:?}");
-        assert_eq!(ended.status.code(), Some(i32::from(!survives)), "{form}: {ended:?}");
+    for form in ["run_until", "cancel_on"] {
+        let (text, code) = run_copy(TEST, form);
+        assert!(text.contains(DRAINED) && code == Some(0), "{form}: {code:?}, {text}");
     }
 }
 
@@ -89,34 +117,25 @@ async fn drain_without_a_signal(form: String) -> anyhow::Result<()> {
     let rt = Tokio::current()?;
     let stop = CancellationToken::new();
     let tasks = Supervisor::new(&rt, &stop);
-    let is_kept = matches!(&*form, "pinned" | "spare");
     let hook = stop.clone();
     tasks.try_spawn_once("server", async move {
         hook.cancel();
         // The clock is paused, so every other task reacts to the token first.
         tokio::time::sleep(ms(1)).await;
         terminate();
-        if !is_kept {
-            thread::park_timeout(LONG);
-        }
+        thread::park_timeout(DELIVERY);
         anyhow::Ok(())
     });
 
-    // A future that is kept completes at the signal, which shows that the process has survived it.
-    match &*form {
-        "pinned" => {
-            let mut signal = pin!(shutdown_signal()?);
-            tasks.run_until(&mut signal, LONG).await?;
-            signal.await;
-        }
-        "run_until" => tasks.run_until(shutdown_signal()?, LONG).await?,
-        _ => {
-            stop.cancel_on(&rt, shutdown_signal()?);
-            let spare = is_kept.then(shutdown_signal).transpose()?;
-            tasks.run_until(stop.cancelled(), LONG).await?;
-            OptionFuture::from(spare).await;
-        }
+    if form == "run_until" {
+        tasks.run_until(shutdown_signal()?, LONG).await?;
+    } else {
+        stop.cancel_on(&rt, shutdown_signal()?);
+        tasks.run_until(stop.cancelled(), LONG).await?;
     }
+
+    // This shows that the signal has arrived, and that the process has survived it.
+    block_on(shutdown_signal()?);
     println!("{DRAINED}");
     Ok(())
 }
