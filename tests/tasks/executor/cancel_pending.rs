@@ -1,4 +1,4 @@
-//! `cancel_all_and_pending` also reaches the calls that have not started their tasks.
+//! `cancel_all` also reaches the calls that have not started their tasks.
 
 use std::future::{IntoFuture, pending, ready};
 use std::pin::pin;
@@ -65,7 +65,7 @@ async fn no_mail_goes_out_after_the_cancellation<R: Runtime>(rt: R) {
     let cancel = async {
         rt.sleep(ms(10)).await;
         executor.spawn(mail()).detach();
-        assert_eq!(executor.cancel_all_and_pending(), 3);
+        assert_eq!(executor.cancel_all(), 3);
         executor.run(mail()).await
     };
     let (mails, later) = join(mails, cancel).await;
@@ -83,7 +83,7 @@ async fn a_cancelled_call_leaves_the_queue_before_it_is_dropped<R: Runtime>(rt: 
     assert!(poll_once(&mut running).await.is_pending());
     assert!(poll_once(&mut waiting).await.is_pending());
 
-    executor.cancel_all_and_pending();
+    executor.cancel_all();
     assert_cancelled(&[waiting.as_mut().await, running.as_mut().await]);
 
     // `waiting` still exists, but must not be given the permit.
@@ -101,7 +101,7 @@ async fn waiting_calls_fail_without_a_free_permit<R: Runtime>(rt: R) {
         for _ in 0..2 {
             let cancel = async {
                 rt.sleep(ms(1)).await;
-                executor.cancel_all_and_pending();
+                executor.cancel_all();
             };
             let waiting: FuturesUnordered<_> = calls(&executor).into_iter().collect();
             let results = waiting.collect::<Vec<_>>();
@@ -117,7 +117,7 @@ async fn waiting_calls_fail_without_a_free_permit<R: Runtime>(rt: R) {
 async fn calls_that_were_not_polled_yet_are_cancelled<R: Runtime>(rt: R) {
     let executor = TaskExecutor::new(&rt);
     let calls = calls(&executor);
-    assert_eq!(executor.cancel_all_and_pending(), 0);
+    assert_eq!(executor.cancel_all(), 0);
     assert_cancelled(&join_all(calls).await);
     assert_eq!(executor.stats().started, 0);
 }
@@ -127,7 +127,7 @@ async fn no_call_survives_a_race_with_the_cancellation<R: Runtime>(rt: R) {
     for _ in 0..10 {
         let calls: Vec<_> = (0..8).map(|_| rt.spawn(executor.run(pending::<()>()))).collect();
         let canceller = executor.clone();
-        rt.spawn(async move { canceller.cancel_all_and_pending() }).await.expect("no panic");
+        rt.spawn(async move { canceller.cancel_all() }).await.expect("no panic");
         let results = join_all(calls).await.into_iter().map(|call| call.expect("no panic"));
         assert_cancelled(&results.collect::<Vec<_>>());
     }
