@@ -6,10 +6,8 @@ use mtaio_runtime::DynRuntime;
 
 use super::broker::Reply;
 use crate::pipeline::serving::source::{Failure, Outcome};
+use crate::retryable::MAX_RETRY_AFTER;
 use crate::time::Backoff;
-
-/// The longest delay that an error may ask for.
-const MAX_RETRY_AFTER: Duration = Duration::from_secs(60 * 60);
 
 /// The validated settings of a source.
 #[derive(Debug)]

@@ -27,14 +27,43 @@ async fn delays_grow_follow_retry_after_and_restart_at_a_flush<R: Runtime>(rt: R
     let debouncer = debouncer.unwrap();
 
     debouncer.put(1, 1).unwrap();
-    rt.sleep(330 * SECOND).await;
+    rt.sleep(3_630 * SECOND).await;
     assert_eq!(debouncer.flush(LONG).await, [0_u32; 0]);
-    assert_eq!(starts.all(), [1, 2, 4, 24, 324, 330, 331, 333]);
+    assert_eq!(starts.all(), [1, 2, 4, 24, 3_624, 3_630, 3_631, 3_633]);
+}
+
+async fn a_shutdown_retries_until_its_limit<R: Runtime>(rt: R) {
+    for (outage, unsaved) in [(ms(50), &[][..]), (10 * LONG, &[(1, 1)])] {
+        let begun = rt.now();
+        let clock = rt.clone();
+        let save = async move |_: (u32, u32)| {
+            if clock.now() < begun + outage { Err("down") } else { Ok(()) }
+        };
+        let debouncer = Debouncer::builder(&rt, SECOND).build(save).unwrap();
+        debouncer.put(1, 1).unwrap();
+
+        assert_eq!(debouncer.shutdown(LONG).await, unsaved);
+        assert_eq!(rt.now() - begun >= LONG, !unsaved.is_empty());
+        assert!(debouncer.stats().calls > 1);
+    }
+}
+
+async fn a_server_can_ask_for_half_an_hour<R: Runtime>(rt: R) {
+    let busy = async |_: (u32, u32)| Err(RetryAfter::new(1_800 * SECOND, "busy"));
+    let debouncer = Debouncer::builder(&rt, SECOND).build(busy).unwrap();
+    debouncer.put(1, 1).unwrap();
+
+    rt.sleep(1_800 * SECOND).await;
+    assert_eq!(debouncer.stats().calls, 1);
+    rt.sleep(2 * SECOND).await;
+    assert_eq!(debouncer.stats().calls, 2);
+    assert_eq!(debouncer.shutdown(SECOND).await, [(1, 1)]);
 }
 
 async fn an_outage_is_a_problem_on_the_page<R: Runtime>(rt: R) {
     let fail = async |_: (u32, u32)| Err("down");
-    let debouncer = Debouncer::builder(&rt, LONG).max_keys(1).build(fail).unwrap();
+    let builder = Debouncer::builder(&rt, LONG).backoff(Backoff::constant(LONG));
+    let debouncer = builder.max_keys(1).build(fail).unwrap();
     let registry = Registry::new();
     let watched = debouncer.clone();
     registry.watch("autosave", move || watched.stats()).unwrap();
@@ -44,7 +73,7 @@ async fn an_outage_is_a_problem_on_the_page<R: Runtime>(rt: R) {
     debouncer.put(1, 1).unwrap();
     debouncer.put(1, 2).unwrap();
     assert!(debouncer.put(2, 1).is_err());
-    assert_eq!(debouncer.shutdown(LONG).await, [(1, 2)]);
+    assert_eq!(debouncer.shutdown(SECOND).await, [(1, 2)]);
     rt.sleep(LONG).await;
 
     let problems: Vec<_> = page.problems().iter().map(ToString::to_string).collect();
@@ -66,6 +95,8 @@ async fn an_outage_is_a_problem_on_the_page<R: Runtime>(rt: R) {
 in_virtual_time!(
     seeds = 2;
     delays_grow_follow_retry_after_and_restart_at_a_flush,
+    a_shutdown_retries_until_its_limit,
+    a_server_can_ask_for_half_an_hour,
     an_outage_is_a_problem_on_the_page,
 );
 

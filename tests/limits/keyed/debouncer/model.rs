@@ -36,6 +36,8 @@ struct Plan {
     /// When each flush begins, and its limit.
     flushes: Vec<(Duration, Duration)>,
     closed: Duration,
+    /// When the first shutdown is dropped, and a second one begins.
+    closed_again: Duration,
     cancelled: Duration,
 }
 
@@ -60,6 +62,7 @@ impl Plan {
             (time(rt, max_latency), outcomes[rt.entropy() as usize % 4])
         };
         let closed = ms(500) + time(rt, 700);
+        let limit = time(rt, 150);
         Self {
             quiet: time(rt, 120),
             max_delay: time(rt, 400),
@@ -68,7 +71,8 @@ impl Plan {
             scripts: [(); KEYS].map(|()| (0..16).map(call).collect()),
             flushes: (0..3).map(|_| (time(rt, 400), time(rt, 100))).collect(),
             closed,
-            cancelled: closed + time(rt, 150),
+            closed_again: closed + time(rt, 100).min(limit / 2),
+            cancelled: closed + limit,
         }
     }
 
@@ -78,8 +82,8 @@ impl Plan {
 
     /// The first flush or shutdown after `time`.
     fn interruption(&self, time: Duration) -> Duration {
-        let flushes = self.flushes.iter().map(|(at, _)| *at).filter(|at| *at > time);
-        flushes.fold(self.closed, Duration::min)
+        let all = self.flushes.iter().map(|(at, _)| *at).chain([self.closed, self.closed_again]);
+        all.filter(|at| *at > time).min().unwrap_or(Duration::MAX)
     }
 
     /// When the puts that no call has seen are due, if the key is free from `free` on.
@@ -104,9 +108,6 @@ impl Plan {
             let unseen = &puts[last.map_or(0, |call| call.value + 1)..];
             let start = match last {
                 _ if free > self.cancelled => return (calls, newest),
-                Some(Call { outcome: Outcome::Failed, start, .. }) if start >= self.closed => {
-                    return (calls, newest);
-                }
                 Some(Call { outcome: Outcome::Failed, start, .. }) => {
                     (free + self.backoff).min(self.interruption(start)).max(free)
                 }
@@ -116,6 +117,9 @@ impl Plan {
                 }
                 _ => return (calls, None),
             };
+            if start > self.cancelled {
+                return (calls, newest);
+            }
 
             let (latency, outcome) = self.script(key, calls.len());
             let value = puts.partition_point(|at| *at < start) - 1;
@@ -184,9 +188,8 @@ async fn follows_the_model(rt: Sim) {
     };
     let shutdown = async {
         rt.sleep_until(begun + plan.closed).await;
-        // Nor does cancelling a shutdown.
         let limit = plan.cancelled - plan.closed;
-        let _ = timeout(&rt, time(&rt, 100).min(limit / 2), debouncer.shutdown(limit)).await;
+        let _ = timeout(&rt, plan.closed_again - plan.closed, debouncer.shutdown(limit)).await;
         (debouncer.shutdown(begun + plan.cancelled - rt.now()).await, rt.now() - begun)
     };
     let flushes = join_all(plan.flushes.iter().copied().map(flush));
@@ -206,6 +209,9 @@ async fn follows_the_model(rt: Sim) {
         let failed: Vec<_> = failed.map(|call| (key, call.outcome == Outcome::GaveUp)).collect();
         assert_eq!(Vec::from_iter(errors.all().into_iter().filter(|(of, _)| *of == key)), failed);
         end = expected.iter().map(|call| call.end).fold(end, Duration::max);
+        if expected.last().is_some_and(|call| call.outcome == Outcome::Failed) {
+            end = plan.cancelled;
+        }
     }
     assert_eq!(ended, end.min(plan.cancelled));
 
