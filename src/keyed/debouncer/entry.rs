@@ -24,7 +24,7 @@ impl<K, V> Entry<K, V> {
     }
 }
 
-/// A key's puts that are neither saved, discarded nor removed.
+/// A key's puts that are neither saved nor removed.
 pub(super) struct Unsaved<V> {
     pub(super) value: Arc<V>,
     pub(super) newest: Put,
@@ -54,7 +54,7 @@ pub(super) struct Put {
 pub(super) struct Watch {
     pub(super) hash: u64,
     /// Starts the task and interrupts its waits. Also wakes the callers when a value is saved,
-    /// discarded or removed, or the task has ended.
+    /// given up or removed, or the task has ended.
     pub(super) changed: Signal,
     /// The number of the newest put that was saved.
     saved: AtomicU64,

@@ -166,7 +166,7 @@ fn failures_and_lost_values_are_logged() {
     assert_eq!(lines[..3], [1, 2, 4].map(failed));
     assert!(lines[3].ends_with("permanently and will not be retried attempt=6 error=\"deleted\""));
     let lost: Vec<_> = lines.iter().filter(|line| line.contains("unsaved values")).collect();
-    assert!(lost.len() == 1 && lost[0].ends_with("keys=1"), "{lines:?}");
+    assert!(lost.len() == 1 && lost[0].ends_with("keys=2"), "{lines:?}");
 }
 
 #[test]

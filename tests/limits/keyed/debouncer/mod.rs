@@ -4,6 +4,7 @@
 
 mod concurrency;
 mod failures;
+mod given_up;
 mod model;
 mod one_key;
 mod one_key_model;

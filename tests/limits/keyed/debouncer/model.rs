@@ -112,9 +112,7 @@ impl Plan {
                     (free + self.backoff).min(self.interruption(start)).max(free)
                 }
                 _ if !unseen.is_empty() => self.due(unseen, free),
-                Some(Call { outcome: Outcome::GaveUp, .. }) if free > self.closed => {
-                    return (calls, newest);
-                }
+                Some(Call { outcome: Outcome::GaveUp, .. }) => return (calls, newest),
                 _ => return (calls, None),
             };
             if start > self.cancelled {
@@ -137,7 +135,7 @@ impl Plan {
             let call = self.predict(key).0.into_iter().find(settles);
             let settled = call.map_or(Duration::MAX, |call| call.end);
             let gave_up = call.is_some_and(|call| call.outcome == Outcome::GaveUp);
-            if settled > at + limit || (settled > at && gave_up) {
+            if settled > at + limit || gave_up {
                 unsaved.insert(key);
             }
             end = end.max(settled.min(at + limit));

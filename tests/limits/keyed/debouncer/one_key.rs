@@ -140,7 +140,7 @@ async fn flush_key_reports_a_failure_and_succeeds_afterwards<R: Runtime>(rt: R) 
     for fault in ["fail", "throttle", "give up"].repeat(2) {
         debouncer.put(1, fault).unwrap();
         assert!(!debouncer.flush_key(&1, 2 * SECOND).await, "{fault}");
-        assert_eq!(debouncer.stats().unsaved, usize::from(fault != "give up"));
+        assert_eq!(debouncer.stats().unsaved, 1);
 
         debouncer.put(1, "a").unwrap();
         assert!(debouncer.flush_key(&1, 2 * SECOND).await, "after {fault}");

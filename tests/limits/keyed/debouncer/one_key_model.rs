@@ -95,8 +95,10 @@ impl Plan {
 
 #[derive(Default)]
 struct Key {
-    /// The puts that are neither saved, discarded nor removed.
+    /// The puts that are neither saved, given up nor removed.
     unsaved: Vec<usize>,
+    /// The newest put, if its call has returned a `GiveUp`.
+    given_up: Option<usize>,
     saved: Option<usize>,
     flushed: Option<usize>,
     stage: Stage,
@@ -179,6 +181,10 @@ impl Model {
                 let delay = if is_hurried { Duration::ZERO } else { plan.backoff.max(retry_after) };
                 key.stage = Stage::Backoff(self.now + delay);
             }
+            Outcome::GaveUp if key.unsaved.last() == Some(&value) => {
+                key.unsaved.clear();
+                key.given_up = Some(value);
+            }
             _ => key.unsaved.retain(|put| *put > value),
         }
         if outcome == Outcome::Saved {
@@ -197,6 +203,7 @@ impl Model {
         let reply = match (step.action, newest) {
             (Action::Put, _) => {
                 key.unsaved.push(index);
+                key.given_up = None;
                 Reply::Accepted
             }
             (Action::Remove, _) => {
@@ -206,9 +213,9 @@ impl Model {
                 }
                 key.stage = Stage::Quiet;
                 self.queue.retain(|queued| *queued != step.key);
-                Reply::Removed(newest)
+                Reply::Removed(newest.or(key.given_up.take()))
             }
-            (Action::Flush { .. }, None) => Reply::Flushed(true),
+            (Action::Flush { .. }, None) => Reply::Flushed(key.given_up.is_none()),
             (Action::Flush { limit }, Some(value)) => {
                 key.flushed = newest;
                 match &mut key.stage {
@@ -295,7 +302,8 @@ async fn follows_the_model(rt: Sim) {
     let failed = outcomes.filter(|outcome| *outcome != Outcome::Saved).count();
     let stats = debouncer.stats();
     assert_eq!((stats.calls, stats.failed), (model.calls.len() as u64, failed as u64));
-    assert_eq!(stats.unsaved, 0);
+    assert_eq!(stats.unsaved, model.keys.iter().filter(|key| key.given_up.is_some()).count());
+    assert_eq!(debouncer.shutdown(LONG).await.len(), stats.unsaved);
 }
 
 #[test]
