@@ -191,7 +191,7 @@ fn a_shutdown_may_be_dropped_and_called_again() {
         match done_or_dropped(worker.await) {
             Some(ended) => assert_eq!(ended, 4),
             None => {
-                executor.shutdown(Drain::now()).await;
+                drop(executor.shutdown(Drain::now()).await);
             }
         }
         assert_eq!((census.now(), executor.stats().live), (0, 0));

@@ -98,7 +98,7 @@ async fn executor_spawn(rt: Tokio) {
 async fn executor_spawn_background(rt: Tokio) {
     let executor = executor(&rt);
     executor.spawn_background("task", call());
-    executor.shutdown(Drain::within(MINUTE)).await;
+    executor.shutdown(Drain::within(MINUTE)).await.into_result().unwrap();
 }
 
 async fn executor_spawn_when_ready(rt: Tokio) {
@@ -108,7 +108,7 @@ async fn executor_spawn_when_ready(rt: Tokio) {
 async fn executor_try_spawn_when_ready(rt: Tokio) {
     let executor = executor(&rt);
     executor.try_spawn_when_ready("task", call()).await.unwrap();
-    executor.shutdown(Drain::within(MINUTE)).await;
+    executor.shutdown(Drain::within(MINUTE)).await.into_result().unwrap();
 }
 
 async fn executor_gather(rt: Tokio) {

@@ -36,7 +36,7 @@ fn an_executor_warns_about_stuck_tasks() {
         executor.spawn_named("resize", pending::<()>()).detach();
         executor.spawn_named("upload", pending::<()>()).detach();
 
-        executor.shutdown(Duration::ZERO).await;
+        drop(executor.shutdown(Duration::ZERO).await);
         rt.sleep(LONG).await;
     });
     let warning = format!("{WARNING} finished=0 cancelled=0 stuck=\"resize, upload\"");

@@ -39,7 +39,7 @@ async fn an_accept_loop_stays_within_the_limit<R: Runtime>(rt: R) {
             assert!(connections.now() <= 3);
         }
 
-        executor.shutdown(Drain::complete()).await;
+        drop(executor.shutdown(Drain::complete()).await);
         assert_eq!((executor.stats().started, executor.stats().errors), (20, 20));
     });
     accepting.await.expect("the task should finish");

@@ -21,6 +21,7 @@ on_every_runtime!(
 
 mtaio_test::in_virtual_time!(
     shutdown_cancels_after_its_patience,
+    a_report_is_an_error_unless_all_work_was_done,
     a_deadline_of_the_caller_does_not_shorten_the_drain,
 );
 
@@ -109,9 +110,29 @@ async fn shutdown_cancels_after_its_patience<R: Runtime>(rt: R) {
     assert_eq!(executor.stats().live, 0);
 }
 
+async fn a_report_is_an_error_unless_all_work_was_done<R: Runtime>(rt: R) {
+    let second = Duration::from_secs(1);
+    let executor = TaskExecutor::new(&rt);
+    executor.spawn(rt.sleep(second)).detach();
+    executor.shutdown(LONG).await.into_result().expect("the task should finish");
+
+    let executor = TaskExecutor::new(&rt);
+    executor.spawn_background("upload", async { Err::<(), _>("disk full") });
+    rt.sleep(second).await;
+    let error = executor.shutdown(LONG).await.into_result().expect_err("a task has failed");
+    assert_eq!(error.to_string(), "not all tasks succeeded: 1 failed (`upload`)");
+
+    let executor = TaskExecutor::new(&rt);
+    (0..2).for_each(|_| executor.spawn_named("export", pending::<()>()).detach());
+    let error = executor.shutdown(second).await.into_result().expect_err("tasks were cut off");
+    assert_eq!(error.report().cancelled, 2);
+    let text = mtaio::Error::from(error).to_string();
+    assert_eq!(text, "not all tasks succeeded: 2 cut off (such as `export`)");
+}
+
 async fn shutdown_takes_no_more_work<R: Runtime>(rt: R) {
     let executor = TaskExecutor::new(&rt).limit(1).expect("valid limit");
-    executor.shutdown(Drain::complete()).await;
+    drop(executor.shutdown(Drain::complete()).await);
     let ran = executor.run(async {}).await;
     assert!(matches!(ran, Err(RunError::Closed)), "{ran:?}");
     assert!(matches!(executor.spawn(async {}).await, Err(JoinError::Cancelled)));

@@ -32,7 +32,7 @@ async fn an_executor_that_is_closed<R: Runtime>(rt: R) {
     let executor = TaskExecutor::new(&rt);
     let shuts_down = async {
         loop {
-            executor.shutdown(Drain::complete()).await;
+            drop(executor.shutdown(Drain::complete()).await);
         }
     };
     lets_others_run(&rt, shuts_down).await;
