@@ -1,5 +1,6 @@
 use std::error::Error;
 use std::fmt;
+use std::sync::Arc;
 
 use mtaio_runtime::Panic;
 
@@ -86,6 +87,38 @@ impl Retryable for HandlerError {
     /// Always `false`, since only the handler's own error can say whether a retry would help.
     fn is_retryable(&self) -> bool {
         false
+    }
+}
+
+/// The shutdown of a [`BatchListener`](super::BatchListener) or a
+/// [`BufferedSubscription`](super::BufferedSubscription) found events that were not handled.
+///
+/// Its [source](Error::source) has the message of the handler's first failure, if any.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct DrainError {
+    /// The number of events whose handler failed or panicked, even long before the shutdown.
+    pub failed: u64,
+    /// The number of events that were still buffered or being handled when the shutdown timed out,
+    /// or when the runtime shut down.
+    pub unfinished: usize,
+    pub(super) cause: Option<Arc<dyn Error + Send + Sync>>,
+}
+
+impl fmt::Display for DrainError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if f.alternate() {
+            return f.write_str(&with_causes(self));
+        }
+
+        let Self { failed, unfinished, .. } = self;
+        write!(f, "not all events were handled: {failed} failed, {unfinished} unfinished")
+    }
+}
+
+impl Error for DrainError {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        self.cause.as_deref().map(|cause| cause as _)
     }
 }
 

@@ -78,7 +78,8 @@ async fn batching(rt: Sim) {
         drop(emit.await);
     }
     let off = rt.now();
-    let stats = batches.shutdown().await;
+    batches.shutdown(ms(60_000)).await.expect("every event should be handled");
+    let stats = batches.stats();
 
     let handled = handled.lock().expect("the lock should not be poisoned");
     let all: Vec<_> = handled.iter().flat_map(|batch| &batch.events).collect();

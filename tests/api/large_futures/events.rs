@@ -7,6 +7,8 @@ use mtaio::queue::Overflow;
 use mtaio_test::on_a_small_stack;
 use mtaio_test::stack::{Tokio, large, runs};
 
+use super::MINUTE;
+
 struct Login;
 
 impl Event for Login {
@@ -34,7 +36,7 @@ async fn buffered_handler(rt: Tokio) {
     let handler = |_: &Login| large(());
     let logins = emitter.of::<Login>().subscribe_buffered(&rt, Overflow::Latest, handler).unwrap();
     emitter.emit(Login).await;
-    logins.shutdown().await;
+    logins.shutdown(MINUTE).await.unwrap();
 }
 
 async fn batch_handler(rt: Tokio) {
@@ -44,7 +46,7 @@ async fn batch_handler(rt: Tokio) {
     for _ in 0..3 {
         emitter.emit(Login).await;
     }
-    batches.shutdown().await;
+    batches.shutdown(MINUTE).await.unwrap();
     assert_eq!(runs(), 2);
 }
 

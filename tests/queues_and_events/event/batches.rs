@@ -6,7 +6,7 @@ use std::time::Duration;
 use mtaio::event::{AnyEvent, BatchListener, EventEmitter, Priority, SharedEvent};
 use mtaio::queue::Overflow;
 use mtaio::{Runtime, RuntimeExt};
-use mtaio_test::{Gate, block_on, eventually, ms, on_every_runtime};
+use mtaio_test::{Gate, LONG, block_on, eventually, in_virtual_time, ms, on_every_runtime};
 
 use crate::event::journal::{Journal, Number, fails};
 
@@ -55,7 +55,8 @@ async fn all_batches_but_the_last_are_full<R: Runtime>(rt: R) {
         let report = emitter.emit(Number(number)).await;
         assert_eq!((report.ran, report.failed()), (1, 0));
     }
-    let stats = batches.shutdown().await;
+    batches.shutdown(LONG).await.unwrap();
+    let stats = batches.stats();
     assert_eq!(*seen.lock().unwrap(), [vec![0, 1, 2], vec![3, 4, 5], vec![6, 7]]);
     assert_eq!((stats.batches, stats.events, stats.failed), (3, 8, 0));
     assert_eq!((stats.waiting, stats.dropped, batches.is_listening()), (0, 0, false));
@@ -79,7 +80,8 @@ async fn a_batch_does_not_wait_longer_than_it_may<R: Runtime>(rt: R) {
         let (count, at) = seen.lock().unwrap()[round - 1];
         assert!(count <= 2 && at - begun >= ms(20), "the wait should count from the oldest event");
     }
-    assert_eq!(batches.shutdown().await.events, 4);
+    batches.shutdown(LONG).await.unwrap();
+    assert_eq!(batches.stats().events, 4);
 }
 
 async fn events_during_a_running_batch_form_the_next_one<R: Runtime>(rt: R) {
@@ -119,7 +121,8 @@ async fn a_backlog_comes_in_full_batches<R: Runtime>(rt: R) {
     }
     rt.sleep(ms(2)).await;
     gate.open();
-    assert_eq!(batches.shutdown().await.events, 601);
+    batches.shutdown(LONG).await.unwrap();
+    assert_eq!(batches.stats().events, 601);
     assert_eq!(*sizes.lock().unwrap(), [1, 300, 300]);
 }
 
@@ -140,7 +143,7 @@ async fn an_emit_waits_for_capacity_or_fails<R: Runtime>(rt: R) {
             (failed, dropped, 2)
         );
         gate.open();
-        batches.shutdown().await;
+        batches.shutdown(LONG).await.unwrap();
         let seen = seen.lock().unwrap().concat();
         assert_eq!((seen[0], &seen[1..]), (0, &*last), "{overflow:?}");
     }
@@ -158,7 +161,7 @@ async fn an_emit_waits_for_capacity_or_fails<R: Runtime>(rt: R) {
     assert!(!waiting.is_finished(), "the emit should wait for capacity");
     gate.open();
     assert_eq!(waiting.await.unwrap(), 1);
-    batches.shutdown().await;
+    batches.shutdown(LONG).await.unwrap();
     assert_eq!(seen.lock().unwrap().concat(), [0, 1, 2]);
 }
 
@@ -211,8 +214,9 @@ async fn a_failure_is_reported_and_the_next_batch_runs<R: Runtime>(rt: R) {
     for number in 0..6 {
         assert_eq!(emitter.emit(Number(number)).await.failed(), 0);
     }
-    let stats = batches.shutdown().await;
-    assert_eq!((stats.batches, stats.failed), (3, 2));
+    let error = batches.shutdown(LONG).await.unwrap_err();
+    assert_eq!(format!("{error:#}"), "not all events were handled: 4 failed, 0 unfinished: no");
+    assert_eq!((batches.stats().batches, batches.stats().failed), (3, 2));
     let id = batches.id();
     assert_eq!(
         journal.take(),
@@ -229,7 +233,8 @@ async fn dropping_the_emitter_flushes_the_last_batch<R: Runtime>(rt: R) {
     emitter.emit(Number(1)).await;
     emitter.emit(Number(2)).await;
     drop(emitter);
-    assert_eq!(batches.shutdown().await.batches, 1);
+    batches.shutdown(LONG).await.unwrap();
+    assert_eq!(batches.stats().batches, 1);
     assert_eq!(*seen.lock().unwrap(), [[1, 2]]);
 }
 
@@ -253,7 +258,8 @@ async fn a_handler_may_emit_and_end_it<R: Runtime>(rt: R) {
     *own.lock().unwrap() = Some(batches.clone());
     emitter.emit(Number(0)).await;
     eventually(&rt, "it ends itself", || !batches.is_listening()).await;
-    let stats = batches.shutdown().await;
+    batches.shutdown(LONG).await.unwrap();
+    let stats = batches.stats();
     assert_eq!((stats.batches, stats.failed), (2, 0));
     own.lock().unwrap().take();
 }
@@ -274,11 +280,11 @@ async fn batches_work_with_names_patterns_and_views<R: Runtime>(rt: R) {
     for event in ["user.login", "user.logout", "user.login.failed"] {
         emitter.emit_named(event, ()).await;
     }
-    matching.unwrap().shutdown().await;
+    matching.unwrap().shutdown(LONG).await.unwrap();
     for number in 1..=3_u32 {
         emitter.emit_named("sum", number).await;
     }
-    named.unwrap().shutdown().await;
+    named.unwrap().shutdown(LONG).await.unwrap();
     assert_eq!(journal.take(), ["user.login user.logout", "3", "3"]);
 }
 
@@ -297,8 +303,41 @@ async fn off_flushes_accepted_events_and_releases_waiters<R: Runtime>(rt: R) {
     // Or its listener was gone already.
     assert_eq!((report.failed(), report.ran), (report.ran, report.failed()));
     gate.open();
-    batches.shutdown().await;
+    batches.shutdown(LONG).await.unwrap();
     assert_eq!(seen.lock().unwrap().concat(), [0, 1]);
+}
+
+async fn a_shutdown_cancels_a_handler_that_hangs<R: Runtime>(rt: R) {
+    let (emitter, seen, gate) = (EventEmitter::new(), Seen::default(), Gate::default());
+    let batches = gated(&rt, &emitter, &seen, &gate, 1, Some(Overflow::Block(9))).await;
+    emitter.emit(Number(1)).await;
+    emitter.emit(Number(2)).await;
+
+    let begun = rt.now();
+    for _ in 0..2 {
+        let error = batches.shutdown(ms(500)).await.unwrap_err();
+        assert_eq!((error.failed, error.unfinished, rt.now() - begun), (0, 3, ms(500)));
+    }
+
+    gate.open();
+    rt.sleep(LONG).await;
+    assert!(seen.lock().unwrap().is_empty(), "no call should run after the shutdown");
+}
+
+in_virtual_time!(seeds = 20; a_shutdown_cancels_a_handler_that_hangs);
+
+#[test]
+fn a_shutdown_reports_a_partial_batch_that_was_dropped_with_its_runtime() {
+    let executor = Arc::new(smol::Executor::new());
+    let rt = mtaio_smol::Smol::new(&executor);
+    let (emitter, seen) = (EventEmitter::new(), Seen::default());
+    let batches = emitter.of::<Number>().batch(2).on(&rt, taking(&seen)).unwrap();
+    block_on(emitter.emit(Number(1)));
+    while executor.try_tick() {}
+    assert_eq!(batches.stats().waiting, 0);
+
+    drop(executor);
+    assert_eq!(block_on(batches.shutdown(LONG)).unwrap_err().unfinished, 1);
 }
 
 #[test]
@@ -312,5 +351,5 @@ fn batching_ends_with_its_runtime() {
     let report = block_on(emitter.emit(Number(2)));
     let told = report.failures[0].error.to_string();
     assert_eq!((report.failed(), &*told), (1, "failed: no batches are made any more"));
-    assert_eq!(block_on(batches.shutdown()).batches, 0);
+    assert_eq!(block_on(batches.shutdown(LONG)).unwrap_err().unfinished, 1);
 }

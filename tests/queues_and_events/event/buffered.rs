@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use futures::future::join_all;
 use mtaio::event::{BufferedSubscription, EventEmitter, Flow};
 use mtaio::queue::{Overflow, Queue};
-use mtaio::time::{Deadline, timeout};
+use mtaio::time::Deadline;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_test::{
     Bomb, Census, Gate, Held, LONG, WORKER, block_on, done_or_dropped, eventually, in_virtual_time,
@@ -30,7 +30,7 @@ on_every_runtime!(
     concurrent_publishers_keep_their_order_and_every_event_is_counted,
 );
 
-in_virtual_time!(seeds = 20; the_buffer_matches_a_model, a_timeout_ends_a_stuck_shutdown);
+in_virtual_time!(seeds = 20; the_buffer_matches_a_model, a_stuck_shutdown_ends_at_its_limit);
 
 /// The events that a handler has started on.
 type Seen = Arc<Queue<u32>>;
@@ -74,7 +74,8 @@ async fn a_stuck_handler_delays_nobody_and_catches_up<R: Runtime>(rt: R) {
         let report = emitter.emit(Number(number)).await;
         assert!(report.is_ok() && !report.stopped);
     }
-    let stats = fast.shutdown().await;
+    fast.shutdown(LONG).await.unwrap();
+    let stats = fast.stats();
     assert_eq!((stats.events, stats.dropped), (75, 0), "filtered events should take no room");
     let stats = slow.stats();
     assert_eq!((stats.events, stats.waiting, stats.dropped), (0, 100, 50));
@@ -82,7 +83,8 @@ async fn a_stuck_handler_delays_nobody_and_catches_up<R: Runtime>(rt: R) {
     gate.open();
     eventually(&rt, "it has caught up", || slow.stats().events == 101).await;
     emitter.emit(Number(151)).await;
-    assert_eq!(slow.shutdown().await.dropped, 50);
+    slow.shutdown(LONG).await.unwrap();
+    assert_eq!(slow.stats().dropped, 50);
     assert_eq!(all(&seen), Vec::from_iter(51..=151));
 }
 
@@ -107,8 +109,9 @@ async fn failures_and_panics_are_counted_and_reported<R: Runtime>(rt: R) {
     for number in 0..4 {
         assert!(emitter.emit(Number(number)).await.is_ok());
     }
-    let stats = subscription.shutdown().await;
-    assert_eq!((stats.events, stats.failed), (4, 2));
+    let error = subscription.shutdown(LONG).await.unwrap_err();
+    assert_eq!(format!("{error:#}"), "not all events were handled: 2 failed, 0 unfinished: no");
+    assert_eq!((subscription.stats().events, subscription.stats().failed), (4, 2));
     let id = subscription.id();
     assert_eq!(
         journal.take(),
@@ -147,12 +150,13 @@ async fn a_waiting_emit_fails_at_shutdown_but_not_when_the_guard_is_dropped<R: R
     emitter.emit(Number(1)).await;
     let mut waiting = Box::pin(emitter.emit(Number(2)));
     assert!(poll_once(&mut waiting).await.is_pending());
-    let shutdown = rt.spawn(subscription.shutdown());
+    let shutdown = rt.spawn(subscription.shutdown(LONG));
     let report = waiting.await;
     assert_eq!(report.failures[0].listener, subscription.id());
     assert_eq!(report.failures[0].error.to_string(), "failed: the subscription has ended");
     gate.open();
-    assert_eq!((shutdown.await.unwrap().events, all(&seen)), (2, vec![1]));
+    shutdown.await.unwrap().unwrap();
+    assert_eq!((subscription.stats().events, all(&seen)), (2, vec![1]));
 
     let (subscription, _, _) = stuck(&rt, &emitter, Overflow::Block(1)).await;
     emitter.emit(Number(1)).await;
@@ -167,14 +171,12 @@ async fn a_shutdown_future_outlives_its_guard<R: Runtime>(rt: R) {
     let (subscription, seen, gate) = stuck(&rt, &emitter, Overflow::Block(9)).await;
     emitter.emit(Number(1)).await;
 
-    drop(subscription.shutdown());
+    drop(subscription.shutdown(LONG));
     assert_eq!(emitter.emit(Number(2)).await.ran, 0, "the call itself should unsubscribe");
-    let shutdowns = [subscription.shutdown(), subscription.shutdown()];
+    let shutdowns = [subscription.shutdown(LONG), subscription.shutdown(LONG)];
     drop(subscription);
     gate.open();
-    for stats in join_all(shutdowns).await {
-        assert_eq!((stats.events, stats.waiting), (2, 0));
-    }
+    join_all(shutdowns).await.into_iter().for_each(Result::unwrap);
     assert_eq!(all(&seen), [1]);
 }
 
@@ -186,7 +188,8 @@ async fn the_buffer_is_handled_after_the_emitter_is_dropped<R: Runtime>(rt: R) {
     gate.open();
     assert_eq!(seen.get().await, Ok(1));
     eventually(&rt, "the handler is dropped", || Arc::strong_count(&seen) == 1).await;
-    assert_eq!(subscription.shutdown().await.events, 2);
+    subscription.shutdown(LONG).await.unwrap();
+    assert_eq!(subscription.stats().events, 2);
 }
 
 async fn a_handler_can_drop_its_own_guard<R: Runtime>(rt: R) {
@@ -216,7 +219,8 @@ async fn the_handler_inherits_no_deadline<R: Runtime>(rt: R) {
         subscription
     };
     let subscription = Deadline::after(&rt, LONG).run(&rt, request).await.unwrap();
-    let stats = subscription.shutdown().await;
+    subscription.shutdown(LONG).await.unwrap();
+    let stats = subscription.stats();
     assert_eq!((stats.events, stats.failed), (1, 0));
 }
 
@@ -240,7 +244,8 @@ async fn concurrent_publishers_keep_their_order_and_every_event_is_counted<R: Ru
             publisher.await.unwrap();
         }
 
-        let stats = subscription.shutdown().await;
+        subscription.shutdown(LONG).await.unwrap();
+        let stats = subscription.stats();
         let (first, second): (Vec<_>, Vec<_>) = all(&seen).into_iter().partition(|n| *n < 100);
         assert!(first.is_sorted_by(u32::lt) && second.is_sorted_by(u32::lt), "{overflow:?}");
         assert_eq!((first.len() + second.len()) as u64, stats.events);
@@ -295,16 +300,17 @@ async fn the_buffer_matches_a_model<R: Runtime>(rt: R) {
     }
 }
 
-async fn a_timeout_ends_a_stuck_shutdown<R: Runtime>(rt: R) {
+async fn a_stuck_shutdown_ends_at_its_limit<R: Runtime>(rt: R) {
     let emitter = EventEmitter::new();
     let (subscription, seen, _gate) = stuck(&rt, &emitter, Overflow::Block(9)).await;
     emitter.emit(Number(1)).await;
-    assert!(timeout(&rt, ms(5), subscription.shutdown()).await.is_err());
-    assert_eq!(subscription.stats().waiting, 1);
+    let begun = rt.now();
+    let shutdown = Deadline::after(&rt, ms(1)).attach(subscription.shutdown(ms(5)));
+    let error = shutdown.await.unwrap_err();
+    assert_eq!((error.failed, error.unfinished, rt.now() - begun), (0, 2, ms(5)));
 
-    drop(subscription);
-    eventually(&rt, "the handler is dropped", || Arc::strong_count(&seen) == 1).await;
-    assert!(seen.is_empty(), "the buffer should be discarded");
+    assert_eq!(Arc::strong_count(&seen), 1, "the handler should be dropped");
+    assert!(seen.is_empty(), "the buffered event should not be handled");
 }
 
 #[test]
@@ -328,11 +334,11 @@ fn a_cancelled_emit_or_shutdown_loses_no_accepted_event() {
                 assert!(emitter.emit(Number(number)).await.is_ok());
                 accepted.lock().unwrap().push(number);
             }
-            subscription.shutdown().await;
+            subscription.shutdown(LONG).await.unwrap();
         });
         done_or_dropped(worker.await);
 
-        subscription.shutdown().await;
+        subscription.shutdown(LONG).await.unwrap();
         assert_eq!(all(&seen), *accepted.lock().unwrap());
     });
 }
@@ -350,6 +356,6 @@ fn a_subscription_ends_with_its_runtime() {
     drop(executor);
     let after = subscribe().unwrap();
     assert_eq!(block_on(emitter.emit(Number(2))).failed(), 2, "lost events should be reported");
-    assert_eq!(block_on(before.shutdown()).waiting, 1);
-    assert_eq!(block_on(after.shutdown()).waiting, 0);
+    assert_eq!(block_on(before.shutdown(LONG)).unwrap_err().unfinished, 1);
+    block_on(after.shutdown(LONG)).unwrap();
 }

@@ -26,7 +26,7 @@ async fn later_receipts_are_sent_after_each_hang_or_error() {
     }
 
     assert_eq!(MAIL.succeeded(), [2, 4, 6]);
-    assert_eq!(finish(receipts.shutdown()).await.failed, 3);
+    assert_eq!(receipts.shutdown(MINUTE).await.unwrap_err().failed, 3);
 }
 
 #[tokio::test(start_paused = true)]
@@ -41,16 +41,18 @@ async fn a_slow_handler_misses_old_events_and_never_delays_the_publisher() {
     }
     assert_eq!(start.elapsed(), Duration::ZERO);
 
-    let stats = finish(receipts.shutdown()).await;
+    receipts.shutdown(60 * MINUTE).await.unwrap();
+    let stats = receipts.stats();
     assert!(stats.dropped >= 499, "expected the overflow to be counted: {stats:?}");
     assert_eq!(MAIL.succeeded().len() as u64 + stats.dropped, 1_500);
     assert_eq!(MAIL.succeeded().last(), Some(&1_500));
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_shutdown_sends_the_buffered_receipts() {
-    MAIL.inject(Fault::Hang, 1..=1);
-    finish(main()).await.unwrap();
+async fn a_shutdown_sends_the_buffered_receipts_and_reports_a_failure() {
+    MAIL.inject(Fault::Fail, 1..=1);
+    let error = format!("{:#}", finish(main()).await.unwrap_err());
+    assert!(error.contains("1 failed") && error.contains("mail is down"), "{error}");
     assert_eq!(MAIL.succeeded(), [2, 3]);
 }
 
@@ -59,7 +61,7 @@ async fn a_shutdown_during_an_outage_fails_in_time() {
     MAIL.start_incident(Fault::Hang);
     let start = Instant::now();
     finish(main()).await.unwrap_err();
-    assert!(start.elapsed() < 21 * SECOND);
+    assert!(start.elapsed() < 9 * SECOND);
 }
 
 #[tokio::test(start_paused = true)]
@@ -84,7 +86,7 @@ async fn a_receipt_that_goes_out_after_its_timeout_counts_as_failed_and_is_not_s
 
     sleep(MINUTE).await;
     assert_eq!(MAIL.succeeded(), [2, 1]);
-    assert_eq!(finish(receipts.shutdown()).await.failed, 1);
+    assert_eq!(receipts.shutdown(MINUTE).await.unwrap_err().failed, 1);
 }
 
 #[tokio::test(start_paused = true)]
@@ -99,7 +101,8 @@ async fn at_twice_the_capacity_no_receipt_times_out_and_the_missed_ones_are_coun
     }
 
     // Half were sent as they arrived, and 1,000 are in the buffer.
-    let stats = finish(receipts.shutdown()).await;
+    receipts.shutdown(60 * MINUTE).await.unwrap();
+    let stats = receipts.stats();
     assert!(stats.failed == 0 && (195..=205).contains(&stats.dropped), "{stats:?}");
     assert_eq!(MAIL.succeeded().len() as u64 + stats.dropped, 2_400);
 }
