@@ -1,0 +1,18 @@
+//! Reports a loss at exit to a program that has no subscriber. Nothing else is printed, because
+//! other events can be frequent, and can quote the user's data.
+
+use super::span::has_subscriber;
+use crate::contain::{contain, discard};
+
+/// Prints that `component` was dropped with `items`, unless a subscriber gets the same warning.
+#[cold]
+pub(crate) fn print_dropped(component: &'static str, items: usize) {
+    let print = || {
+        if !has_subscriber() {
+            let advice = "await its `shutdown` first";
+            eprintln!("mtaio: a {component} was dropped with {items} pending item(s): {advice}");
+        }
+    };
+    // Unlike a write to `stderr()`, `eprintln!` is captured in tests. It panics if that fails.
+    contain(print).unwrap_or_else(discard);
+}
