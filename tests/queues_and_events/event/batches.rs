@@ -332,7 +332,7 @@ fn a_shutdown_reports_a_partial_batch_that_was_dropped_with_its_runtime() {
     let rt = mtaio_smol::Smol::new(&executor);
     let (emitter, seen) = (EventEmitter::new(), Seen::default());
     let batches = emitter.of::<Number>().batch(2).on(&rt, taking(&seen)).unwrap();
-    block_on(emitter.emit(Number(1)));
+    assert!(block_on(emitter.emit(Number(1))).is_ok());
     while executor.try_tick() {}
     assert_eq!(batches.stats().waiting, 0);
 
