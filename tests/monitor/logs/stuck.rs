@@ -36,7 +36,7 @@ fn an_executor_warns_about_stuck_tasks() {
         executor.spawn_named("resize", pending::<()>()).detach();
         executor.spawn_named("upload", pending::<()>()).detach();
 
-        executor.shutdown(Duration::ZERO).await;
+        drop(executor.shutdown(Duration::ZERO).await);
         rt.sleep(LONG).await;
     });
     let warning = format!("{WARNING} finished=0 cancelled=0 stuck=\"resize, upload\"");
@@ -50,7 +50,7 @@ fn a_supervisor_warns_about_stuck_tasks() {
         let tasks = Supervisor::new(&blocked, &CancellationToken::new());
         tasks.spawn("consumer", pending);
 
-        tasks.shutdown(Duration::ZERO).await.unwrap();
+        tasks.shutdown(Duration::ZERO).await.unwrap_err();
         rt.sleep(LONG).await;
     });
     assert_eq!(lines, [format!("{WARNING} finished=0 cancelled=0 stuck=\"consumer\"")]);
