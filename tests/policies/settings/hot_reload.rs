@@ -66,7 +66,7 @@ fn any_adaptive<R: Runtime>(rt: &R) -> AdaptiveConcurrencySettings {
 
 fn any_adaptive_rate<R: Runtime>(rt: &R) -> AdaptiveRateSettings {
     let RateSettings { rate, burst } = any_rate(rt);
-    let rule = [RateRule::Steps, RateRule::aimd(rate)][below(rt, 2) as usize];
+    let rule = [RateRule::Recovering, RateRule::Steps, RateRule::aimd(rate)][below(rt, 3) as usize];
     AdaptiveRateSettings { initial: rate, min: rate, burst, rule, ..Default::default() }
 }
 

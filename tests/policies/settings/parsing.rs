@@ -307,7 +307,7 @@ fn one_file_describes_the_parts_of_a_service() {
         ),
         (
             r#"{ "adaptive_rate_limits": { "a": { "rule": "other" } } }"#,
-            "invalid `adaptive_rate_limits.a.rule`: \"other\", expected \"steps\", or a table",
+            "invalid `adaptive_rate_limits.a.rule`: \"other\", expected \"recovering\", \"steps\", or a table",
         ),
         (
             r#"{ "adaptive_rate_limits": { "a": { "rule": { "increase": "5/s", "factor": 2 } } } }"#,

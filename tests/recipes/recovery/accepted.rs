@@ -22,11 +22,11 @@ const LIMITS: &str = "docs/components/limits.md";
 
 pub(super) const ACCEPTED: [Accepted; 4] = [
     Accepted {
-        cause: "the default rule of an adaptive rate keeps it while the load is above 0.5",
-        applies_to: |plan| plan.limit == Limit::AdaptiveRate(Rule::Steps),
-        max_seconds: None,
+        cause: "the default rule of an adaptive rate regrows it by 5% for each report",
+        applies_to: |plan| plan.limit == Limit::AdaptiveRate(Rule::Recovering),
+        max_seconds: Some(300),
         max_services: 8,
-        warning: (LIMITS, "so it may never recover"),
+        warning: (LIMITS, "grows back to the initial rate by 5% per report"),
     },
     Accepted {
         cause: "an adaptive rate regrows by one step for each report",

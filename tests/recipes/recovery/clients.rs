@@ -256,6 +256,7 @@ fn adaptive_rate(plan: &Plan, host: &Host, server: &Server, rule: Rule) -> Resul
     const SAMPLES: u32 = 20;
     let percent = |load| Rate::hertz(plan.calls_per_second(load));
     let rule = match rule {
+        Rule::Recovering => RateRule::Recovering,
         Rule::Steps => RateRule::Steps,
         Rule::Aimd => RateRule::aimd(percent(5)?),
     };

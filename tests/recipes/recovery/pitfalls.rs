@@ -50,9 +50,9 @@ fn the_adaptive_limits_of_several_instances_must_start_below_the_capacity() {
 }
 
 #[test]
-fn a_busy_service_needs_the_aimd_rule_for_its_rate_to_regrow() {
+fn the_rate_of_a_busy_service_regrows_under_the_default_rule_but_not_under_steps() {
     let plan = Plan { limit: Limit::AdaptiveRate(Rule::Steps), ..Plan::generate(721) };
-    let remedy = Plan { limit: Limit::AdaptiveRate(Rule::Aimd), ..plan };
+    let remedy = Plan { limit: Limit::AdaptiveRate(Rule::Recovering), ..plan };
     assert_eq!(Recovery::within(&plan, 3 * TARGET).seconds, None);
     assert!(Recovery::within(&remedy, 3 * TARGET).seconds.is_some());
 }

@@ -102,6 +102,7 @@ pub(super) enum Limit {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Rule {
+    Recovering,
     Steps,
     Aimd,
 }
@@ -241,7 +242,7 @@ impl Limit {
             Self::AdaptiveConcurrency,
             Self::SharedConcurrency,
         ];
-        let rule = rng.pick(&[Rule::Steps, Rule::Aimd]);
+        let rule = rng.pick(&[Rule::Recovering, Rule::Aimd]);
         let others =
             [Self::None, Self::None, Self::Rate, Self::AdaptiveRate(rule), Self::SharedRate];
 

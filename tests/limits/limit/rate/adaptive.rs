@@ -25,9 +25,35 @@ fn hertz<R: Runtime>(limiter: &Adaptive<R>, id: &str, load: f64) -> f64 {
 }
 
 #[test]
-fn the_guides_rule() {
+fn by_default_a_rate_that_was_cut_grows_back_at_a_moderate_load() {
     Sim::run(0, |rt| async move {
         let limiter = adaptive(&rt);
+        let steps = [(0.95, 80.0), (0.75, 80.0), (0.74, 84.0), (0.5, 88.2), (0.85, 88.2)];
+        for (load, rate) in steps {
+            assert_eq!(hertz(&limiter, "database", load), rate, "at a load of {load}");
+        }
+        for _ in 0..20 {
+            hertz(&limiter, "database", 0.6);
+        }
+        assert_eq!(limiter.rate("database"), per_second(100), "it should stop at the initial rate");
+
+        // A rate above the initial one stays.
+        assert_eq!([0.4, 0.6].map(|load| hertz(&limiter, "database", load)), [120.0; 2]);
+    });
+}
+
+#[test]
+fn the_rule_of_python_keeps_a_rate_that_was_cut_at_a_moderate_load() {
+    Sim::run(0, |rt| async move {
+        let limiter = adaptive(&rt).rule(RateRule::Steps).unwrap();
+        assert_eq!([0.95, 0.6].map(|load| hertz(&limiter, "database", load)), [80.0; 2]);
+    });
+}
+
+#[test]
+fn the_guides_rule() {
+    Sim::run(0, |rt| async move {
+        let limiter = adaptive(&rt).rule(RateRule::Steps).unwrap();
         assert_eq!(limiter.rate("database"), per_second(100));
         // At 0.5 and 0.9 the rate stays.
         let steps = [(0.5, 100.0), (0.9, 100.0), (0.91, 80.0), (0.49, 96.0), (2.0, 76.8)];
