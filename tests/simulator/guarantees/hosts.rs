@@ -34,6 +34,22 @@ fn port_0_opens_a_free_port() {
 }
 
 #[test]
+fn up_to_4096_connections_wait_to_be_accepted() {
+    Sim::run(1, |rt| async move {
+        let net = Net::new(&rt);
+        let _listener = net.host("server").listen(80).unwrap();
+        let client = net.host("client");
+        let mut waiting = Vec::new();
+        for _ in 0..4_096 {
+            waiting.push(client.connect("server:80").await.unwrap());
+        }
+
+        let refused = client.connect("server:80").await.unwrap_err();
+        assert_eq!(refused.kind(), ErrorKind::ConnectionRefused);
+    });
+}
+
+#[test]
 fn both_ends_of_a_connection_to_localhost_have_its_address() {
     Sim::run(1, |rt| async move {
         let server = Net::new(&rt).host("server");

@@ -9,6 +9,8 @@
 
 mod adapter;
 mod ambient;
+#[cfg(target_os = "linux")]
+mod backlog;
 mod blocking;
 mod cancel;
 mod context;
