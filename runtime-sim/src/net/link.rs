@@ -178,7 +178,8 @@ impl Link {
     }
 
     /// Sets the probability that a connection stops delivering data at one of its first 127 writes.
-    /// Neither side gets an error, so each of them needs a timeout. Default: 0.
+    /// Neither side gets an error [for minutes](super#guarantees), so each of them needs a timeout.
+    /// Default: 0.
     pub const fn half_open(mut self, probability: f64) -> Self {
         self.half_open = chance!(half_open, probability);
         self

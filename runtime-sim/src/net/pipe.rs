@@ -128,6 +128,11 @@ impl Pipe {
         self.latest = now;
     }
 
+    /// Whether data or the end of the stream is held back.
+    pub(super) fn is_holding(&self) -> bool {
+        self.end == Some(HELD) || self.parts.back().is_some_and(|(at, _)| *at == HELD)
+    }
+
     /// Schedules held-back data to arrive at `at`.
     pub(super) fn release(&mut self, at: Instant) {
         let arrivals = self.parts.iter_mut().map(|(at, _)| at).chain(&mut self.end);

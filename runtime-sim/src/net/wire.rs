@@ -11,6 +11,7 @@ use mtaio_runtime::Instant;
 use super::link::{Break, How};
 use super::network::Network;
 use super::pipe::{HELD, Pipe};
+use super::silence::{PROBE_DELAY, Silence};
 use super::waiter::Waiter;
 use super::{Link, Shared};
 
@@ -33,6 +34,7 @@ pub(super) struct End {
     incoming: Pipe,
     /// When this side learns that the connection was reset.
     reset: Option<Instant>,
+    silence: Silence,
     /// Whether this side has stopped sending.
     is_closed: bool,
     /// Whether this side was dropped, or its host has crashed. The other side may not know yet.
@@ -61,6 +63,7 @@ impl End {
             address,
             incoming: Pipe::new(),
             reset: None,
+            silence: Silence::None,
             is_closed: false,
             is_gone: false,
             is_held: true,
@@ -75,12 +78,26 @@ impl End {
             let message = format!("the simulated host `{}` has crashed", self.name);
             return Some(io::Error::new(io::ErrorKind::NotConnected, message));
         }
-        let reset = self.reset.filter(|at| *at <= now)?;
+        let failed = self.fails_at().filter(|at| *at <= now)?;
+        if self.reset != Some(failed) {
+            return Some(io::ErrorKind::TimedOut.into());
+        }
+
         // As on Linux, report `BrokenPipe` if the peer closed the connection before the reset.
-        let is_closed = self.incoming.is_closed(reset);
+        let is_closed = self.incoming.is_closed(failed);
         let kind =
             if is_closed { io::ErrorKind::BrokenPipe } else { io::ErrorKind::ConnectionReset };
         Some(kind.into())
+    }
+
+    /// When this side is reset or times out.
+    fn fails_at(&self) -> Option<Instant> {
+        [self.reset, self.silence.timeout()].into_iter().flatten().min()
+    }
+
+    /// Lets a reset arrive at `at`, unless one arrives earlier.
+    fn reset_by(&mut self, at: Instant) {
+        self.reset = Some(self.reset.map_or(at, |other| other.min(at)));
     }
 }
 
@@ -104,7 +121,18 @@ impl Wire {
     fn reset(&mut self, now: Instant, link: &Link) {
         for end in &mut self.ends {
             let arrives = end.incoming.arrival(now, link, 0, Duration::ZERO);
-            end.reset.get_or_insert(arrives);
+            end.reset_by(arrives);
+        }
+    }
+
+    /// Starts the timeouts of both sides, because nothing arrives from `now` on.
+    fn fall_silent(&mut self, now: Instant) {
+        for side in [0, 1] {
+            let (me, peer) = self.sides(side);
+            me.silence.begin(now);
+            if peer.incoming.is_holding() {
+                me.silence.send(now);
+            }
         }
     }
 }
@@ -196,12 +224,13 @@ impl Network {
         };
         wire.bytes += arriving as u64;
         let (me, peer) = wire.sides(at.side);
+        me.silence.send(now);
         if peer.is_gone {
             // The peer's host no longer knows this connection, so it responds with a reset.
             me.is_unanswered = true;
             if !is_blocked {
                 let answer = now.saturating_add(link.latency).saturating_add(link.latency);
-                me.reset.get_or_insert(answer);
+                me.reset_by(answer);
             }
         } else if is_blocked {
             peer.incoming.push(bytes, HELD);
@@ -221,6 +250,8 @@ impl Network {
             let total = wire.bytes;
             if how == How::Silent {
                 sim.note_event(|| format!("{} is half open after {total} bytes", wire.name()));
+                wire.fall_silent(now);
+                wire.ends[at.side].silence.send(now);
             } else {
                 sim.note_event(|| format!("{} reset after {total} bytes", wire.name()));
                 wire.reset(now, &link);
@@ -248,6 +279,7 @@ impl Network {
         let (me, peer) = self.wires[at.wire].sides(at.side);
         if !me.is_closed && !me.is_gone {
             me.is_closed = true;
+            me.silence.send(now);
             let arrives = peer.incoming.arrival(now, &link, 0, Duration::ZERO);
             peer.incoming.close(if is_blocked { HELD } else { arrives });
             self.refresh(net, at.wire);
@@ -266,6 +298,7 @@ impl Network {
             return;
         }
         me.is_gone = true;
+        me.silence.send(now);
         let unread = me.incoming.len();
         me.incoming = Pipe::new();
         let wakers = [me.reader.stop(net), me.writer.stop(net)];
@@ -277,7 +310,7 @@ impl Network {
             if !has_crashed && unread == 0 {
                 peer.incoming.close(if is_blocked { HELD } else { arrives });
             } else if !is_blocked {
-                peer.reset.get_or_insert(arrives);
+                peer.reset_by(arrives);
             } else if unread > 0 {
                 peer.is_unanswered = true;
             }
@@ -312,9 +345,9 @@ impl Network {
         let wire = &mut self.wires[id];
         for side in [0, 1] {
             let (me, peer) = wire.sides(side);
-            let read = [me.incoming.next(), me.reset].into_iter().flatten().min();
+            let read = [me.incoming.next(), me.fails_at()].into_iter().flatten().min();
             let has_room = peer.is_gone || peer.incoming.len() < link.buffer;
-            let write = if has_room { Some(now) } else { me.reset };
+            let write = if has_room { Some(now) } else { me.fails_at() };
             self.woken.extend(me.reader.ready(net, id, read));
             self.woken.extend(me.writer.ready(net, id, write));
         }
@@ -327,10 +360,11 @@ impl Network {
             end.incoming.hold(now);
             end.reset = end.reset.filter(|at| *at <= now);
         }
+        self.wires[id].fall_silent(now);
         self.refresh(net, id);
     }
 
-    /// Delivers the held-back data.
+    /// Delivers the held-back data, unless a side has timed out.
     pub(super) fn resume(&mut self, net: &Arc<Shared>, id: usize) {
         let (now, link) = (net.sim.shared().now(), self.link_of(id));
         let wire = &mut self.wires[id];
@@ -338,10 +372,25 @@ impl Network {
             return;
         }
         let arrives = now.saturating_add(link.latency);
-        for end in &mut wire.ends {
-            end.incoming.release(arrives);
-            if end.is_unanswered {
-                end.reset.get_or_insert(arrives.saturating_add(link.latency));
+        let answered = arrives.saturating_add(link.latency);
+        wire.is_cut = wire.ends.iter().any(|end| end.silence.has_timed_out(now));
+        let is_cut = wire.is_cut;
+
+        for side in [0, 1] {
+            let (me, peer) = wire.sides(side);
+            if is_cut {
+                // The side that has timed out rejects the other one's next packet.
+                me.reset_by(answered);
+                continue;
+            }
+
+            me.silence = Silence::None;
+            me.incoming.release(arrives);
+            if me.is_unanswered {
+                me.reset_by(answered);
+            } else if peer.is_gone && !me.incoming.is_closed(HELD) {
+                // The peer's host has forgotten the connection, and rejects the next probe.
+                me.reset_by(answered.saturating_add(PROBE_DELAY));
             }
         }
         self.refresh(net, id);

@@ -190,8 +190,12 @@ fn a_reset_is_found_shrunk_replayed_and_reported() {
 }
 
 #[test]
-fn connects_and_connections_that_hang_are_deadlocks_of_a_client_without_timeout() {
-    for link in [Link::new().hanging_connects(0.1), Link::new().half_open(0.1)] {
+fn connects_and_connections_that_hang_fail_a_client_without_timeout() {
+    let hanging = (Link::new().hanging_connects(0.1), "`server:7` hangs");
+    let half_open = (Link::new().half_open(0.1), "is half open");
+    for ((link, cause), diagnosis) in
+        [(hanging, Diagnosis::Deadlock), (half_open, Diagnosis::Panicked)]
+    {
         let failure = Sim::try_explore(Explore::new().seeds(0..1_000), |rt| async move {
             let (_net, mut connection) = connected(&rt, link).await;
             for _ in 0..50 {
@@ -199,9 +203,9 @@ fn connects_and_connections_that_hang_are_deadlocks_of_a_client_without_timeout(
             }
         });
         let failure = failure.unwrap_err();
-        assert_eq!(failure.diagnosis(), Diagnosis::Deadlock);
+        assert_eq!(failure.diagnosis(), diagnosis);
         let report = failure.to_string();
-        assert!(report.contains("`server:7` hangs") || report.contains("is half open"), "{report}");
+        assert!(report.contains(cause), "{report}");
     }
 }
 
@@ -215,11 +219,81 @@ fn a_partition_holds_data_back_until_it_heals() {
         let asking = rt.spawn(async move {
             ask(&mut connection, b" and more").await.unwrap();
         });
-        rt.advance(Duration::from_secs(3_600)).await;
+        rt.advance(Duration::from_secs(119)).await;
         assert!(!asking.is_finished());
         net.heal();
         asking.await.unwrap();
-        assert_eq!(rt.now(), Instant::ZERO + ms(10 + 2 + 10) + Duration::from_secs(3_600));
+        assert_eq!(rt.now(), Instant::ZERO + ms(10 + 2 + 10) + Duration::from_secs(119));
+    });
+}
+
+#[test]
+fn a_connection_to_a_vanished_peer_times_out() {
+    for (request, seconds) in [("", 120), ("unacknowledged", 60 + 15 * 60)] {
+        Sim::explore(Explore::new(), |rt| async move {
+            let (net, mut connection) = connected(&rt, Link::new()).await;
+            net.partition(["client"], ["server"]);
+            rt.sleep(Duration::from_secs(60)).await;
+            connection.write_all(request.as_bytes()).await.unwrap();
+
+            assert_eq!(connection.read(&mut [0]).await.unwrap_err().kind(), ErrorKind::TimedOut);
+            assert_eq!(rt.now(), Instant::ZERO + Duration::from_secs(seconds));
+
+            net.heal();
+            assert_eq!(ask(&mut connection, b"1").await.unwrap_err().kind(), ErrorKind::TimedOut);
+        });
+    }
+}
+
+#[test]
+fn a_write_that_waits_for_a_vanished_peer_times_out() {
+    Sim::explore(Explore::new(), |rt| async move {
+        let (net, mut connection) = connected(&rt, Link::new()).await;
+        net.partition(["client"], ["server"]);
+
+        let error = connection.write_all(&vec![0; 100_000]).await.unwrap_err();
+        assert_eq!(error.kind(), ErrorKind::TimedOut);
+        assert_eq!(rt.now(), Instant::ZERO + Duration::from_secs(15 * 60));
+    });
+}
+
+#[test]
+fn a_connection_is_reset_if_its_peer_has_timed_out_in_a_partition() {
+    Sim::explore(Explore::new(), |rt| async move {
+        let (net, mut connection) = connected(&rt, Link::new().latency(ms(1))).await;
+        net.partition(["client"], ["server"]);
+        connection.write_all(b"too late").await.unwrap();
+        rt.sleep(Duration::from_secs(121)).await;
+        net.heal();
+
+        assert_eq!(connection.read(&mut [0]).await.unwrap_err().kind(), ErrorKind::ConnectionReset);
+    });
+}
+
+#[test]
+fn keepalive_ends_no_connection_whose_peer_is_reachable() {
+    Sim::explore(Explore::new(), |rt| async move {
+        let (net, mut connection) = connected(&rt, Link::new().latency(ms(1))).await;
+        for _ in 0..3 {
+            net.partition(["client"], ["server"]);
+            rt.sleep(Duration::from_secs(100)).await;
+            net.heal();
+            rt.sleep(Duration::from_secs(86_400)).await;
+        }
+        assert_eq!(ask(&mut connection, b"hello").await.unwrap(), b"hello");
+    });
+}
+
+#[test]
+fn a_keepalive_probe_finds_that_the_peer_has_lost_power() {
+    Sim::explore(Explore::new(), |rt| async move {
+        let (net, mut connection) = connected(&rt, Link::new()).await;
+        net.partition(["client"], ["server"]);
+        echo(&net.host("server").restart());
+        net.heal();
+
+        assert_eq!(connection.read(&mut [0]).await.unwrap_err().kind(), ErrorKind::ConnectionReset);
+        assert_eq!(rt.now(), Instant::ZERO + Duration::from_secs(30));
     });
 }
 
@@ -285,7 +359,7 @@ fn a_loss_of_power_leaves_connections_half_open_until_the_client_writes() {
         net.heal();
         let mut buf = [0];
         let reading = connection.read(&mut buf);
-        let timer = rt.sleep(Duration::from_secs(3_600));
+        let timer = rt.sleep(Duration::from_secs(20));
         let first = select(Box::pin(reading), timer).await;
         assert!(matches!(first, Either::Right(_)), "the client should not notice the power loss");
         drop(first);
