@@ -6,7 +6,8 @@ use mtaio_runtime::Runtime;
 use super::ttl_cache::TtlCache;
 use crate::event::{Listener, Priority, View};
 
-/// The keys that an event invalidates; for [`TtlCache::invalidate_on`].
+/// The keys that an event invalidates; for [`TtlCache::invalidate_on`] and
+/// [`LayeredCache::invalidate_on`](crate::cache::LayeredCache::invalidate_on).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Invalidate<K> {

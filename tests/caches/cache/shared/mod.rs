@@ -21,6 +21,7 @@ mod failures;
 mod histories_in_memory;
 mod in_memory;
 mod invalid_settings;
+mod invalidate_on;
 mod key_placement;
 mod kills;
 mod layered;
