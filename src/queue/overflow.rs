@@ -29,6 +29,11 @@ impl Overflow {
         }
     }
 
+    /// Whether the buffer only keeps a current value, so that dropping an item is no loss.
+    pub(crate) const fn keeps_one_value(self) -> bool {
+        matches!(self, Self::Latest | Self::DropOldest(1) | Self::DropNewest(1))
+    }
+
     /// Rejects a capacity of 0, naming the setting `field` in the error.
     pub(crate) fn check(self, field: &'static str) -> Result<(), ConfigError> {
         let is_valid = self.capacity() > 0;

@@ -30,21 +30,21 @@ async fn later_receipts_are_sent_after_each_hang_or_error() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_slow_handler_misses_old_events_and_never_delays_the_publisher() {
+async fn a_slow_handler_never_delays_the_publisher_which_learns_of_each_missed_event() {
     MAIL.start_incident(Fault::Delay(SECOND));
     let emitter = EventEmitter::new();
     let receipts = subscribe(&Tokio::current().unwrap(), &emitter).unwrap();
 
     let start = Instant::now();
+    let mut missed = 0;
     for id in 1..=1_500 {
-        emitter.emit(Order { id }).await;
+        missed += emitter.emit(Order { id }).await.failed();
     }
     assert_eq!(start.elapsed(), Duration::ZERO);
 
     let stats = finish(receipts.shutdown()).await;
-    assert!(stats.dropped >= 499, "expected the overflow to be counted: {stats:?}");
-    assert_eq!(MAIL.succeeded().len() as u64 + stats.dropped, 1_500);
-    assert_eq!(MAIL.succeeded().last(), Some(&1_500));
+    assert!(missed >= 499 && stats.dropped == 0, "{missed} emits failed: {stats:?}");
+    assert_eq!(MAIL.succeeded().len() + missed, 1_500);
 }
 
 #[tokio::test(start_paused = true)]
@@ -88,18 +88,19 @@ async fn a_receipt_that_goes_out_after_its_timeout_counts_as_failed_and_is_not_s
 }
 
 #[tokio::test(start_paused = true)]
-async fn at_twice_the_capacity_no_receipt_times_out_and_the_missed_ones_are_counted() {
+async fn at_twice_the_capacity_no_receipt_times_out_and_the_missed_ones_are_reported() {
     let capacity = Capacity { concurrency: 1, latency: SECOND / 10 };
     MAIL.set_capacity(capacity);
     let emitter = EventEmitter::new();
     let receipts = subscribe(&Tokio::current().unwrap(), &emitter).unwrap();
+    let mut missed = 0;
     for id in 1..=2_400 {
-        emitter.emit(Order { id }).await;
+        missed += emitter.emit(Order { id }).await.failed();
         sleep(capacity.interval() / 2).await;
     }
 
     // Half were sent as they arrived, and 1,000 are in the buffer.
     let stats = finish(receipts.shutdown()).await;
-    assert!(stats.failed == 0 && (195..=205).contains(&stats.dropped), "{stats:?}");
-    assert_eq!(MAIL.succeeded().len() as u64 + stats.dropped, 2_400);
+    assert!(stats.failed == 0 && (195..=205).contains(&missed), "{missed} emits failed: {stats:?}");
+    assert_eq!(MAIL.succeeded().len() + missed, 2_400);
 }
