@@ -11,6 +11,7 @@
 mod allocations;
 mod batches;
 mod buffered;
+mod closing;
 mod emitter_drop;
 mod emitting;
 mod history;
