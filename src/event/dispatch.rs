@@ -264,8 +264,10 @@ impl Drop for Dispatch<'_> {
         if let Some(memory) = self.memory.take() {
             self.give_up(*memory);
         }
-        // A poll may still be registered if a destructor panicked during it.
-        self.end_poll();
+        // A poll is still registered if a destructor panicked during it.
+        if self.poll.is_some() {
+            self.registry.finish(self.poll.take(), None, &self.report);
+        }
     }
 }
 

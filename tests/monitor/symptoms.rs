@@ -4,12 +4,13 @@ use std::future::{pending, ready};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures::StreamExt;
 use mtaio::executor::TaskExecutor;
 use mtaio::monitor::{Counter, Gauge, Monitor, Page, Registry};
 use mtaio::policy::BatcherStats;
-use mtaio::queue::Queue;
+use mtaio::queue::{Overflow, Queue};
 use mtaio::supervisor::Supervisor;
-use mtaio::{CancellationToken, RuntimeExt};
+use mtaio::{CancellationToken, EventEmitter, RuntimeExt};
 use mtaio_sim::Sim;
 use serde_json::Value;
 
@@ -260,5 +261,43 @@ fn a_hang_is_listed_at_the_first_reading() {
         let service = Service::new(&rt);
         service.registry.watch("background", move || tasks.stats()).unwrap();
         assert_eq!(service.symptoms(), ["info has a run that hasn't ended for 12 min"]);
+    });
+}
+
+#[test]
+fn an_emitter_whose_stream_is_not_read_is_listed_until_its_reader_resumes() {
+    Sim::run(0, async |rt| {
+        let service = Service::new(&rt);
+        let emitter = EventEmitter::new();
+        let mut readings = emitter.named::<u32>("reading").stream(Overflow::Block(2)).unwrap();
+        let watched = emitter.clone();
+        service.registry.watch("intake", move || watched.stats()).unwrap();
+        let producer = emitter.clone();
+        let producer = rt.spawn(async move {
+            loop {
+                producer.emit_named("reading", 0_u32).await;
+            }
+        });
+
+        // An emit is always waiting for the slow reader, but it isn't the same one.
+        for _ in 0..10 {
+            rt.sleep(MINUTE).await;
+            readings.next().await.unwrap();
+        }
+        assert_eq!(service.symptoms(), NOTHING);
+
+        rt.sleep(6 * MINUTE + 30 * SECOND).await;
+        let symptoms = service.symptoms();
+        let text = "has emits that wait for a handler or a full stream";
+        assert!(symptoms.len() == 1 && symptoms[0].contains(text), "{symptoms:?}");
+        assert!(service.registry.render().contains("mtaio_emitter_in_flight{name=\"intake\"} 1"));
+
+        readings.next().await.unwrap();
+        rt.sleep(MINUTE).await;
+        assert_eq!(service.symptoms(), NOTHING);
+
+        drop(producer);
+        rt.sleep(SECOND).await;
+        assert_eq!(emitter.stats().in_flight, 0, "a cancelled emit should not count");
     });
 }

@@ -55,7 +55,7 @@ pub(super) static INCIDENTS: [Incident; 56] = [
     ("queue drops", |it| queues::queue(it, Overflow::DropOldest(20), Slow(30)), Some("WorkIsDropped"), Shows),
     ("queue rejects", |it| queues::queue(it, Overflow::Error(20), Slow(30)), Some("WorkIsDropped"), Shows),
     ("emitter fails", |it| queues::emitter(it, Fail), Some("WorkFails"), Shows),
-    ("emitter hangs", |it| queues::emitter(it, Hang), None, Misses),
+    ("emitter hangs", |it| queues::emitter(it, Hang), None, Shows),
     ("topics slow subscriber", |it| queues::topics(it, Overflow::DropOldest(20), Slow(30)), Some("WorkIsDropped"), Shows),
     ("topics subscriber hangs", |it| queues::topics(it, Overflow::Block(20), Hang), Some("ConsumerIsStuck"), Shows),
     ("executor fails", |it| queues::executor(it, Fail, SECOND), Some("WorkFails"), Shows),

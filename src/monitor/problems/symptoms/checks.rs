@@ -116,6 +116,11 @@ pub(super) const CHECKS: &[Check] = &[
         &["mtaio_subscriber_waiting"],
         &["mtaio_subscriber_received_total"],
     ),
+    stalls(
+        "has emits that wait for a handler or a full stream",
+        &["mtaio_emitter_in_flight"],
+        &["mtaio_emitter_handled_total"],
+    ),
     stalls("is at its rate limit, so callers wait", &["mtaio_rate_limit_waiting"], &[]),
     stalls("is at its window's limit, so callers wait", &["mtaio_window_limit_waiting"], &[]),
     Check {
