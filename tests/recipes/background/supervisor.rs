@@ -1,4 +1,6 @@
-//! The first program of "Supervision", which is shut down after an hour.
+//! The first program of "Supervision", which is shut down after an hour by default.
+
+use std::cell::Cell;
 
 use tokio::time::sleep;
 
@@ -8,6 +10,8 @@ recipe!("docs/components/supervision.md#usage", consume_orders, fetch_prices);
 
 const QUEUE: Service = Service("queue");
 const SUPPLIER: Service = Service("supplier");
+
+thread_local!(static UPTIME: Cell<Duration> = const { Cell::new(Duration::from_secs(3_600)) });
 
 async fn consume_orders(stop: CancellationToken) -> anyhow::Result<()> {
     while !stop.is_cancelled() {
@@ -22,12 +26,12 @@ async fn fetch_prices() -> anyhow::Result<()> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_service_survives_two_outages_of_ten_seconds_in_an_hour() {
+async fn the_service_survives_two_outages_of_fifteen_minutes_in_an_hour() {
     let outages = async {
         for _ in 0..2 {
-            sleep(20 * MINUTE).await;
+            sleep(10 * MINUTE).await;
             QUEUE.start_incident(Fault::Fail);
-            sleep(10 * SECOND).await;
+            sleep(15 * MINUTE).await;
             QUEUE.recover();
         }
     };
@@ -35,16 +39,17 @@ async fn the_service_survives_two_outages_of_ten_seconds_in_an_hour() {
 
     let failures = QUEUE.called().len() - QUEUE.succeeded().len();
     assert!(failures > 10, "the outages caused only {failures} restarts");
-    assert!(QUEUE.succeeded().len() > 3_500, "it should resume after each outage");
+    assert!(QUEUE.succeeded().len() > 1_700, "it should resume after each outage");
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_outage_that_lasts_stops_the_service_after_about_a_minute() {
+async fn an_outage_that_lasts_stops_the_service_after_an_hour() {
+    UPTIME.set(120 * MINUTE);
     QUEUE.start_incident(Fault::Fail);
     let start = tokio::time::Instant::now();
     let error = format!("{:#}", finish(main()).await.unwrap_err());
     assert!(error.contains("orders") && error.contains("queue is down"), "{error}");
-    assert!((40..=82).contains(&start.elapsed().as_secs()), "{:?}", start.elapsed());
+    assert!((3_600..=4_000).contains(&start.elapsed().as_secs()), "{:?}", start.elapsed());
 }
 
 #[tokio::test(start_paused = true)]
@@ -59,6 +64,6 @@ mod mtaio_tokio {
     pub(super) use mtaio_tokio::Tokio;
 
     pub(super) fn shutdown_signal() -> std::io::Result<impl Future<Output = ()>> {
-        Ok(tokio::time::sleep(60 * crate::support::MINUTE))
+        Ok(tokio::time::sleep(super::UPTIME.get()))
     }
 }

@@ -1,4 +1,4 @@
-//! A worker and a periodic task under a supervisor, which is shut down after an hour.
+//! A worker and a periodic task under a supervisor, which is shut down after an hour by default.
 
 use std::cell::Cell;
 
@@ -13,6 +13,8 @@ const QUEUE: Service = Service("queue");
 const SUPPLIER: Service = Service("supplier");
 
 const ORDERS: u64 = 20;
+
+thread_local!(static UPTIME: Cell<Duration> = const { Cell::new(Duration::from_secs(3_600)) });
 
 // How many of the next shipments panic.
 thread_local!(static PANICS: Cell<u32> = const { Cell::new(0) });
@@ -56,11 +58,13 @@ async fn every_order_is_shipped_despite_panics_errors_and_hangs() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_that_keeps_failing_stops_the_service() {
+async fn a_worker_that_keeps_failing_stops_the_service_after_an_hour() {
+    UPTIME.set(120 * MINUTE);
+    let start = Instant::now();
     QUEUE.start_incident(Fault::Fail);
     let error = format!("{:#}", finish(main()).await.unwrap_err());
     assert!(error.contains("shipping") && error.contains("queue is down"), "{error}");
-    assert_eq!(QUEUE.called().len(), 11);
+    assert!((60 * MINUTE..70 * MINUTE).contains(&start.elapsed()), "{:?}", start.elapsed());
 }
 
 /// That is why the page asks for an alert.
@@ -133,6 +137,6 @@ mod mtaio_tokio {
     pub(super) use mtaio_tokio::Tokio;
 
     pub(super) fn shutdown_signal() -> std::io::Result<impl Future<Output = ()>> {
-        Ok(tokio::time::sleep(60 * crate::support::MINUTE))
+        Ok(tokio::time::sleep(super::UPTIME.get()))
     }
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use mtaio::monitor::{Page, Registry};
 use mtaio::supervisor::{NextStep, Restart, Supervisor};
 use mtaio::time::Backoff;
-use mtaio::{CancellationToken, Runtime, RuntimeExt};
+use mtaio::{CancellationToken, ConfigError, GiveUp, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::{
     Bomb, Held, Host, LONG, TokioCurrentThread, TokioPaused, eventually, in_virtual_time, ms,
@@ -27,9 +27,15 @@ in_virtual_time!(
     unlimited_restarts_outlast_an_outage_and_keep_their_backoff,
     a_periodic_task_survives_any_number_of_panics_with_unlimited_restarts,
     a_task_is_restarted_even_if_dropping_its_error_panics,
+    by_default_a_task_is_restarted_through_outages_of_under_an_hour,
+    by_default_errors_stop_the_service_after_an_hour,
+    exits_that_are_no_outage_always_count,
+    with_an_explicit_limit_every_error_counts,
+    a_task_without_a_backoff_does_not_spin_through_an_outage,
 );
 
 const QUICK: Restart = Restart::new().backoff(Backoff::constant(ms(1)));
+const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);
 
 async fn a_transient_task_is_restarted_until_it_succeeds<R: Runtime>(rt: R) {
@@ -115,6 +121,85 @@ async fn a_task_is_restarted_even_if_dropping_its_error_panics<R: Runtime>(rt: R
     assert_eq!((stats.restarts, stats.errors, stats.panics), (1, 1, 0));
     assert!(stats.has_stopped && !stop.is_cancelled());
     tasks.shutdown(LONG).await.unwrap();
+}
+
+/// Runs `task` until the supervisor gives up. Returns the error's text, and how long that took.
+async fn until_given_up<R: Runtime>(
+    rt: &R,
+    restart: Restart,
+    task: fn() -> anyhow::Result<()>,
+) -> (String, Duration) {
+    let start = rt.now();
+    let tasks = Supervisor::new(rt, &CancellationToken::new()).restart(restart).unwrap();
+    tasks.try_spawn("feed", move || ready(task()));
+
+    let error = tasks.run_until(rt.sleep(2 * HOUR), LONG).await.unwrap_err().to_string();
+    let restarts = tasks.stats().tasks[0].restarts;
+    assert!(error.contains(&format!("given up after {restarts} restarts")), "{error}");
+    (error, rt.now() - start)
+}
+
+async fn by_default_a_task_is_restarted_through_outages_of_under_an_hour<R: Runtime>(rt: R) {
+    let stop = CancellationToken::new();
+    let tasks = Supervisor::new(&rt, &stop);
+    let clock = rt.clone();
+    let start = rt.now();
+    // The feed is down for the first 55 minutes of each hour.
+    tasks.try_spawn("feed", move || {
+        let clock = clock.clone();
+        async move {
+            while (clock.now() - start).as_secs() % HOUR.as_secs() >= 55 * 60 {
+                clock.sleep(MINUTE).await;
+            }
+            Err::<(), _>("connection refused")
+        }
+    });
+
+    rt.sleep(3 * HOUR - MINUTE).await;
+    assert!(!stop.is_cancelled());
+    assert!(tasks.stats().tasks[0].is_running);
+}
+
+async fn by_default_errors_stop_the_service_after_an_hour<R: Runtime>(rt: R) {
+    let (error, took) = until_given_up(&rt, Restart::new(), || anyhow::bail!("down")).await;
+    assert!(error.ends_with("it failed: down"), "{error}");
+    assert!((HOUR..HOUR + 6 * MINUTE).contains(&took), "{took:?}");
+}
+
+async fn exits_that_are_no_outage_always_count<R: Runtime>(rt: R) {
+    fn mistake() -> ConfigError {
+        ConfigError::new("port", "0", "1 or more")
+    }
+
+    let tasks: [fn() -> anyhow::Result<()>; 7] = [
+        || panic!("on purpose"),
+        || Ok(()),
+        || Err(GiveUp::new("wrong password").into()),
+        || Err(anyhow::Error::from(GiveUp::new("wrong password")).context("failed to log in")),
+        || Err(mistake().into()),
+        || Err(anyhow::Error::from(mistake()).context("failed to start")),
+        || Err(mtaio::Error::from(mistake()).into()),
+    ];
+    for task in tasks {
+        let (error, took) = until_given_up(&rt, Restart::new(), task).await;
+        assert!(error.contains("after 10 restarts") && took < 2 * MINUTE, "{error} in {took:?}");
+    }
+}
+
+async fn with_an_explicit_limit_every_error_counts<R: Runtime>(rt: R) {
+    let restart = Restart::new().give_up_after(10, 10 * MINUTE);
+    let (error, took) = until_given_up(&rt, restart, || anyhow::bail!("down")).await;
+    assert!(error.contains("after 10 restarts") && took < 2 * MINUTE, "{error} in {took:?}");
+}
+
+async fn a_task_without_a_backoff_does_not_spin_through_an_outage<R: Runtime>(rt: R) {
+    let restart = Restart::new().backoff(Backoff::constant(Duration::ZERO));
+    let tasks = Supervisor::new(&rt, &CancellationToken::new()).restart(restart).unwrap();
+    tasks.try_spawn("feed", async || Err("down"));
+
+    rt.sleep(MINUTE).await;
+    let restarts = tasks.stats().tasks[0].restarts;
+    assert!((60..=72).contains(&restarts), "{restarts} restarts");
 }
 
 #[test]
