@@ -49,6 +49,19 @@ fn a_slow_database_loses_no_views() {
 }
 
 #[test]
+fn an_outage_of_fifteen_minutes_loses_no_views() {
+    simulate(async |rt| {
+        DATABASE.start_incident(Fault::Fail);
+        let outage = async {
+            sleep(15 * MINUTE).await;
+            DATABASE.recover();
+        };
+        futures::future::join(run(rt), outage).await.0.unwrap();
+        assert_eq!(printed("inserting a batch of "), BATCHES);
+    });
+}
+
+#[test]
 fn a_lasting_failure_ends_the_import_with_its_error_and_a_rerun_succeeds() {
     simulate(async |rt| {
         for (fault, expected) in [(Fault::Fail, "is down"), (Fault::Reject, "rejects")] {
