@@ -41,6 +41,7 @@ mod layered_cache;
 mod layered_redis;
 mod metrics_alerts;
 mod resource_scope;
+mod sensor_gateway;
 #[path = "../../../tests/recipes/support/service.rs"]
 mod service;
 mod stream_windows;
