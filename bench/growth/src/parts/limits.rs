@@ -118,12 +118,12 @@ pub(super) fn parts() -> Vec<Part> {
             let parts = PerKey::<usize, ()>::builder(&rt).max_keys(n);
             let parts = parts.build_with(|()| false, |_, _| Ok(()))?;
             for key in 0..n {
-                parts.get(&key).unwrap();
+                parts.get(&key)?;
             }
             // One key remains, for long enough that the others are forgotten.
             for _ in 0..1_000 {
                 rt.sleep(Duration::from_secs(1)).await;
-                parts.get(&0).unwrap();
+                parts.get(&0)?;
             }
             Ok(parts)
         }),

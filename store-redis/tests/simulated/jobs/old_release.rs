@@ -25,7 +25,8 @@ static OLD_SCRIPT: LazyLock<Script> = LazyLock::new(|| {
 
 fn either_release(sim: &Sim, node: RedisNode) -> RedisJobs {
     let sim = sim.clone();
-    let choose = move |script: &Script| if sim.entropy() % 2 == 0 { *script } else { *OLD_SCRIPT };
+    let choose =
+        move |script: &Script| if sim.entropy().is_multiple_of(2) { *script } else { *OLD_SCRIPT };
     RedisJobs::new(&Substitute::new(node, choose))
 }
 
