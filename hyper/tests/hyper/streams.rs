@@ -53,10 +53,10 @@ fn echo() -> Router {
 }
 
 #[test]
-fn a_thousand_open_streams_block_no_other_call() {
+fn a_thousand_open_streams_block_no_other_call_below_max_streams() {
     simulate(1, async |net| {
         let router = hello().route("/watch", get(async || silent()));
-        let _api = Running::simulated(&net, "api", Server::builder(), router);
+        let _api = Running::simulated(&net, "api", Server::builder().max_streams(1_001), router);
         let host = net.host("client");
         let client = Client::new(&host);
         let opened = try_join_all((0..1_000).map(|_| get_h2(&client, "/watch")));

@@ -48,10 +48,12 @@ fn assert_below(tally: Tally, percent: f64) {
 }
 
 /// The header has whole milliseconds, so the next hop's 504 arrives before the gateway's deadline.
+/// It takes 300 ms, since a breaker ignores a prompt one.
 #[test]
 fn short_deadlines_lock_out_other_clients_unless_the_gateway_ignores_them() {
     let graph = chain(&[1, 1], Fault::Impatient { disconnects: false });
     let graph = Graph { per_second: 10, load: 0.1, limits_tenants: false, ..graph };
+    let graph = Graph { query_time: ms(600), ..graph };
 
     assert_below(unrelated(&graph, Config::DefaultsTrustingCallers), 50.0);
     assert_all_succeed(unrelated(&graph, Config::Defaults));

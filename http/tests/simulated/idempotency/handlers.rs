@@ -23,7 +23,7 @@ fn a_handler_gets_the_parsed_key_of_a_protected_request() {
         let service = ServiceBuilder::new().layer(layer(&rt)).service(handler);
         assert_eq!(ask(&service, post(r#""a \"b\"""#, "book")).await, r#"200 a "b" "#);
         assert_eq!(ask(&service, without("idempotency-key")).await, "200 none ");
-        assert_eq!(ask(&service, without("user")).await, "200 none ");
+        assert_eq!(ask(&service, without("user")).await, "401");
     });
 }
 
