@@ -154,9 +154,9 @@ fn if_all_are_paused_a_call_waits_for_the_first_unless_that_is_too_late() {
 }
 
 #[test]
-fn failover_is_charged_to_the_retry_budget() {
+fn a_second_failover_is_charged_to_the_retry_budget() {
     Sim::run(0, |rt| async move {
-        let servers = Servers::new(&rt, &[DOWN, UP]);
+        let servers = Servers::new(&rt, &[DOWN, DOWN, UP]);
         let budget = RetryBudget::builder(0.5).build().unwrap();
         let retry = Retry::builder().budget(&budget).any_error().build().unwrap();
         let policy = Policy::builder(&rt).retry(retry).build().unwrap().boxed();

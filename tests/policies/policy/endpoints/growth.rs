@@ -7,7 +7,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::Poll;
 
 use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter};
-use mtaio::policy::{BreakerSettings, Endpoints, EndpointsBuilder, Hedge, Policy, Retry};
+use mtaio::policy::{
+    BreakerSettings, Endpoints, EndpointsBuilder, Hedge, Policy, Retry, RetryBudget,
+};
 use mtaio::{Instant, Runtime};
 use mtaio_sim::Sim;
 use mtaio_test::{Hooked, Hooks, LONG, in_virtual_time, ms};
@@ -118,7 +120,9 @@ fn work_of_calls(builder: EndpointsBuilder<usize>, trouble: Trouble) -> Work {
         let min_calls = if has_ejections { 1 } else { 1_000 };
         let endpoints = builder.breaker(visible(min_calls)).build(&rt).unwrap();
         let retry = Retry::constant(ms(100)).any_error().build().unwrap();
-        let policy = Policy::builder(&rt).retry(retry).hedge(Hedge::after(ms(10)).unwrap());
+        let every_call = RetryBudget::builder(1.0).build().unwrap();
+        let hedge = Hedge::after(ms(10)).unwrap().budget(&every_call);
+        let policy = Policy::builder(&rt).retry(retry).hedge(hedge);
         let policy: Calls = policy.build().unwrap().boxed();
 
         // This also locks each endpoint's mutex, which on macOS allocates the first time.

@@ -1,5 +1,7 @@
 //! Three endpoints that are down, slow and throttling in turn, under steady traffic.
 
+use std::sync::atomic::{AtomicU64, Ordering};
+
 use futures::future::join_all;
 use mtaio::policy::{Endpoints, Hedge, Policy, Retry, RetryBudget};
 use mtaio::{Instant, Runtime, RuntimeExt};
@@ -54,13 +56,21 @@ async fn scenario(rt: Sim, is_balanced: bool, is_hedged: bool) {
         let (servers, endpoints, policy) = (servers.clone(), endpoints.clone(), policy.clone());
         calls.push(rt.spawn(async move {
             let start = servers.rt.now();
-            (servers.call(&endpoints, &policy).await, start, servers.rt.now())
+            let attempts = AtomicU64::new(0);
+            let call = endpoints.run(&policy, async |server, _| {
+                attempts.fetch_add(1, Ordering::Relaxed);
+                servers.respond(*server).await
+            });
+            let reply = call.await;
+            (reply, attempts.into_inner(), start, servers.rt.now())
         }));
     }
 
     let total = calls.len() as u64;
+    let mut calls_with_retries = 0;
     for call in join_all(calls).await {
-        let (reply, start, end) = call.unwrap();
+        let (reply, attempts, start, end) = call.unwrap();
+        calls_with_retries += u64::from(attempts > 1);
         // An endpoint is healthy for a call if it is so throughout, and was for the 4 s before. Its last
         // `Retry-After` lasts 2 s, and the calls that had no healthy endpoint until then may have drained the budget.
         let during = &phases[phase_at(start - ms(4_000))..=phase_at(end).min(phases.len() - 1)];
@@ -69,7 +79,9 @@ async fn scenario(rt: Sim, is_balanced: bool, is_hedged: bool) {
     }
     let log = servers.log();
     let retries = log.len() as u64 - total;
-    assert!(retries <= budget.stats().granted, "{retries} retries, {:?}", budget.stats());
+    // At most one retry of each call is free.
+    let charged = retries - calls_with_retries;
+    assert!(charged <= budget.stats().granted, "{charged} retries, {:?}", budget.stats());
     assert!(retries > 0 && retries <= total / 2, "{retries} retries for {total} calls");
 
     let mut recent: Vec<_> = log[log.len() - 100..].iter().map(|(server, _)| *server).collect();
