@@ -319,17 +319,15 @@ fn each_key_has_its_own_bucket() {
             None => Ok(all.clone()),
         });
         let per_user = per_user.unwrap();
-        // A key that is too long falls back to the shared bucket.
-        let long = "x".repeat(257);
-        for user in ["ada", "bob", "a:b|c\0\n", "", &long] {
+        for user in ["ada", "bob", "a:b|c\0\n", ""] {
             per_user.get(user).unwrap().acquire().await.unwrap();
             assert!(per_user.get(user).unwrap().acquire().await.is_err(), "{user:?}");
         }
         // One of the keys holds the settings.
-        assert_eq!(client.redis.call(&[b"DBSIZE"]), Reply::Integer(6));
+        assert_eq!(client.redis.call(&[b"DBSIZE"]), Reply::Integer(5));
         assert_eq!(client.redis.call(&[b"EXISTS", b"mtaio:rate:calls|ada"]), Reply::Integer(1));
-        let limiter = builder(&client, 1, 1).build(&rt).unwrap();
-        let error = limiter.for_key(&long).unwrap_err();
+
+        let error = per_user.get(&"x".repeat(257)).unwrap_err();
         assert_eq!(error.to_string(), "invalid `key`: 257 bytes, expected at most 256 bytes");
     });
 }
