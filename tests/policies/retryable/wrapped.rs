@@ -148,7 +148,7 @@ fn each_error_has_the_same_verdict_bare_and_wrapped() {
         says(ScopeError::Failed { error: elapsed, close_errors: Vec::new() }, true);
 
         let open = open(&rt);
-        assert_eq!(Retryable::retry_after(&open), Some(Duration::from_secs(30)));
+        assert_eq!(Retryable::retry_after(&open), Some(Duration::from_secs(5)));
         says(open, true);
         says(BreakerError::<Elapsed>::Open(open), true);
         says(BreakerError::Failed(inherited), false);
