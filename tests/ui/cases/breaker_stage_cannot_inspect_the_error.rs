@@ -1,0 +1,10 @@
+//! A policy's breaker gets an error that isn't a `std::error::Error`. The message names `breaker_with`.
+
+use mtaio::Runtime;
+use mtaio::policy::{CircuitBreaker, DynPolicy, Policy};
+
+fn policy(rt: &impl Runtime, breaker: &CircuitBreaker) -> DynPolicy<u16> {
+    Policy::builder(rt).breaker(breaker).build().unwrap().into_dyn::<u16>()
+}
+
+fn main() {}
