@@ -2,20 +2,31 @@
 
 use std::cell::Cell;
 
+use mtaio::cache::TtlCacheBuilder;
+
 use crate::support::{MINUTE, SECOND};
 
 recipe!("docs/testing/testing.md#an-outage-drill");
 
-#[tokio::test(start_paused = true)]
-#[should_panic = "requests still fail"]
-async fn a_key_that_a_hung_load_blocks_fails_the_drill() {
+async fn drill_a_busy_key(prices: TtlCacheBuilder<u64, ()>) {
     let supplier = Outage::new();
-    let prices = Arc::new(TtlCache::<u64, ()>::new(&Tokio::current().unwrap(), 100).unwrap());
+    let prices = Arc::new(prices.build(&Tokio::current().unwrap()).unwrap());
     let request = async |_| {
         let supplier = supplier.clone();
         prices.get_or_refresh(&7, move || supplier.call()).await
     };
     supplier.assert_recovers(request).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_key_whose_hung_load_is_replaced_passes_the_drill() {
+    drill_a_busy_key(TtlCache::builder(100)).await;
+}
+
+#[tokio::test(start_paused = true)]
+#[should_panic = "requests still fail"]
+async fn a_key_that_a_hung_load_blocks_fails_the_drill() {
+    drill_a_busy_key(TtlCache::builder(100).load_patience(None)).await;
 }
 
 #[tokio::test(start_paused = true)]

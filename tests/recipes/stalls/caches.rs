@@ -60,8 +60,8 @@ fn read_after_a_refresh(delay: Duration, set: impl Fn(Builder, Host) -> Builder)
 }
 
 #[test]
-fn a_value_that_was_loaded_before_a_stall_gets_a_full_ttl() {
-    assert_eq!(read_after_a_refresh(59 * SECOND, |cache, _| cache), [Read::Outdated]);
+fn a_value_that_was_loaded_before_a_stall_gets_a_full_ttl_unless_its_refresh_times_out() {
+    assert_eq!(read_after_a_refresh(59 * SECOND, |cache, _| cache), [Read::Fresh, Read::Outdated]);
 }
 
 #[test]

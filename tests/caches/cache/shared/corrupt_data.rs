@@ -21,7 +21,7 @@ async fn damage(cache: &Cache, key: &str) -> EnvelopeError {
     let error = cache.get(&key.to_owned()).await.expect_err("decoding should fail");
     let DistributedError::Quorum(error) = &error else { panic!("{error}") };
     assert!(error.key().is_some_and(|name| name.ends_with(key)), "{error}");
-    assert!(error.to_string().contains(key), "{error}");
+    assert!(!error.to_string().contains("mtaio:"), "{error}");
     error.damage().cloned().unwrap_or_else(|| panic!("{error}"))
 }
 
@@ -184,10 +184,7 @@ fn debug_shows_only_the_message_of_a_codecs_error() {
         let cache = cache.build(&rt).unwrap();
         cache.insert(&1, &value).await.unwrap();
         let shown = format!("{:?}", cache.get(&1).await.unwrap_err());
-        assert!(
-            shown.starts_with("Decode {") && shown.ends_with(&format!("source: {MESSAGE:?} }}")),
-            "{shown}"
-        );
+        assert_eq!(shown, format!("Decode {{ source: {MESSAGE:?}, .. }}"));
     });
 }
 

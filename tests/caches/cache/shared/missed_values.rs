@@ -143,9 +143,10 @@ fn large_nodes(rt: &Sim) -> [Node<Sim>; 2] {
     })
 }
 
+/// Its values have no TTL, so they outlive their tombstones.
 fn texts(rt: &Sim, nodes: &[Node<Sim>]) -> DistributedCache<String, String> {
-    let mut builder =
-        DistributedCache::<String, String>::builder().namespace("mtaio").default_ttl(HOUR);
+    let builder = DistributedCache::<String, String>::builder().namespace("mtaio");
+    let mut builder = builder.default_ttl(None).keep_removals(60 * SECOND);
     for (node, name) in nodes.iter().zip(NAMES) {
         builder = builder.node(name, node.clone());
     }

@@ -135,7 +135,9 @@ async fn a_deleted_row_stays_deleted_after_its_record_of_absence<R: Runtime>(rt:
 
 async fn an_old_value_that_has_spread_is_removed_from_all_replicas<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(0));
-    let [remover, reader] = [(); 2].map(|()| cache(&rt, &nodes));
+    // Only a value without a TTL outlives its tombstone.
+    let forever = || builder(&nodes).default_ttl(None).keep_removals(60 * SECOND);
+    let [remover, reader] = [(); 2].map(|()| forever().build(&rt).expect("valid settings"));
     fill(&remover).await;
     nodes[0].set_link(Link::Down);
     remover.remove(&0).await.expect("two nodes should be a quorum");
