@@ -116,6 +116,11 @@ fn cases() -> Vec<Case> {
         let (grown, time) = grown(&log.requests[series], at, MINUTE * 2)?;
         Some(grown / time.as_secs_f64())
     }
+    /// A lower bound needs a whole window, to the nearest reading.
+    fn whole_rate(log: &Log, series: usize, at: usize) -> Option<f64> {
+        let (grown, time) = grown(&log.requests[series], at, MINUTE * 2)?;
+        (time >= MINUTE * 2 - PERIOD / 2).then(|| grown / time.as_secs_f64())
+    }
     fn increase(log: &Log, series: usize, at: usize) -> Option<f64> {
         reference::increase(&log.requests[series][at.saturating_sub(60)..=at], MINUTE, PERIOD)
     }
@@ -142,7 +147,7 @@ fn cases() -> Vec<Case> {
         case("between looks", level_signal(), 40.0, false, 50, 50, level),
         case("low", level_signal(), 20.0, false, 300, 600, level),
         case("rate", rate_signal(), 3.0, true, 60, 60, rate),
-        case("no rate", rate_signal(), 0.5, false, 60, 0, rate),
+        case("no rate", rate_signal(), 0.5, false, 60, 0, whole_rate),
         case("increase", Signal::increase("requests_total", MINUTE), 250.0, true, 0, 30, increase),
         case("average", average_signal, 0.5, true, 60, 120, average),
     ]

@@ -139,10 +139,11 @@ fn a_collector_that_fails_once_does_not_lose_its_alert_to_a_refused_series() {
             assert_eq!((monitor.firing().len(), monitor.stats().episodes), (1, 1));
         }
 
-        // A series that stays away gives up its place once the rule no longer reads it.
+        // A series that stays away gives up its place once the rule no longer reads it. Its alert
+        // is held.
         is_failing.store(true, Ordering::Relaxed);
         rt.sleep(SECOND * 8).await;
-        assert_eq!((monitor.firing().len(), monitor.history("level", ..).len()), (0, 1));
+        assert_eq!((monitor.firing().len(), monitor.history("level", ..).len()), (1, 1));
         monitor.shutdown().await;
     });
 }

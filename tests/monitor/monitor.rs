@@ -370,7 +370,7 @@ fn invalid_settings_are_refused() {
             assert_eq!(rule(Rule::above("a", signal().over(rate.sum()), 1.0)), refused);
         }
         for percent in [-0.1, 100.1, f64::NAN] {
-            let percentile = Signal::recent_percentile("a", percent, SECOND * 10);
+            let percentile = Signal::recent_percentile("a", percent, SECOND * 5);
             assert_eq!(rule(Rule::above("a", percentile, 1.0)), Some("percent"));
         }
         let refused: ConfigError = new().alerts_of_no_room().unwrap_err();

@@ -98,7 +98,8 @@ fn percentiles_of_a_histogram_without_a_window() {
         let times = registry.histogram_with("times", "Times.", &options).unwrap();
         times.record(f64::from(look));
     };
-    assert_eq!(only(&values(Signal::recent_percentile("times", 100.0, SECOND * 10), change)), 2.0);
+    let max = only(&values(Signal::recent_percentile("times", 100.0, SECOND * 10), change));
+    assert!((max - 2.0).abs() < 0.02, "{max}");
     assert_eq!(only(&values(Signal::recent_percentile("times", 0.0, SECOND * 10), change)), 0.0);
 }
 

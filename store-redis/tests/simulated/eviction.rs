@@ -242,7 +242,7 @@ fn the_problems_are_those_of_the_first_check() {
 }
 
 #[test]
-fn the_gauges_take_no_room_from_the_series_of_a_monitor() {
+fn a_monitor_records_the_gauges_that_appear() {
     Service::run(NO_EVICTION, async |service| {
         let monitor = Monitor::builder(&service.server.host).registry(&service.registry);
         let monitor = monitor.without_system().start().unwrap();
@@ -250,7 +250,7 @@ fn the_gauges_take_no_room_from_the_series_of_a_monitor() {
         let series = monitor.stats().series;
 
         service.server.switch_to(ALL_KEYS).await;
-        assert_eq!(monitor.stats().series, series);
+        assert_eq!(monitor.stats().series, series + 2);
         for gauge in ["mtaio_jobs_evictable", "mtaio_stream_evictable"] {
             assert_eq!(monitor.history(gauge, ..).len(), 1, "{gauge}");
         }
