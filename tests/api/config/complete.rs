@@ -79,12 +79,14 @@ const OTHERS: &[(&str, &str)] = &[
     // Another setting that conflicts with this one.
     ("limit::AdaptiveRateLimiter::between", "initial"),
     ("limit::RateLimiter::set_rate", "burst"),
+    ("policy::BatcherBuilder::concurrency", "timeout"),
     // One item of a list, or their number.
     ("policy::EndpointsBuilder::build", "endpoints"),
     ("cache::Rendezvous::new", "node"),
     // The combination of two parameters.
     ("limit::Adaptation::range", "range"),
     // An error from the user's function.
+    ("keyed::PerKey::get", "quota"),
     ("policy::EndpointsBuilder::configure", "burst"),
     // The name of the stage.
     ("policy::Builder::pause_on_retry_after_with", "pause_on_retry_after"),

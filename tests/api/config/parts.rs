@@ -38,6 +38,14 @@ pub(crate) fn refuse(rt: &Sim, table: &mut Table) {
     table.period("keyed::PerKeyBuilder::idle_after", "idle_after", |d| {
         PerKey::<u32, _>::builder(rt).idle_after(d).build_with(|(): &()| false, part)
     });
+    let quotas = PerKey::<u32, _>::builder(rt).build_with(
+        |(): &()| false,
+        |_: &_, tenant: Option<&u32>| match tenant {
+            Some(_) => Err(mtaio::ConfigError::new("quota", "0", SOME)),
+            None => Ok(()),
+        },
+    );
+    table.refused("keyed::PerKey::get", "quota", "0", SOME, quotas.unwrap().get(&7));
     debouncers(rt, table);
     pipelines(table);
     runs(rt, table);
