@@ -449,9 +449,8 @@ fn a_reload_changes_only_the_edited_fields_of_a_client() {
         layer.prepare(&file(ms(5_000)), &edited, "users").unwrap()();
 
         let start = rt.now();
-        let hung = service_fn(|_: Request<Body>| {
-            std::future::pending::<io::Result<Response<Body>>>()
-        });
+        let hung =
+            service_fn(|_: Request<Body>| std::future::pending::<io::Result<Response<Body>>>());
         layer.layer(hung).send(get()).await.unwrap_err();
         assert_eq!(rt.now() - start, ms(2_000));
     });
