@@ -39,8 +39,8 @@ use mtaio::queue::{BatchWriter, Overflow};
 use mtaio::supervisor::Supervisor;
 use mtaio::time::{Step, cascade, timeout};
 use mtaio::{
-    Accept, CancellationToken, DynRuntime, EventEmitter, Network, ResourceScope, Runtime,
-    RuntimeExt, TaskExecutor, TtlCache,
+    Accept, CancellationToken, DynRuntime, EventEmitter, Network, ResourceScope, RuntimeExt,
+    TaskExecutor, TtlCache,
 };
 use tracing_subscriber::filter::LevelFilter;
 
@@ -268,7 +268,8 @@ async fn calibrate(
 async fn offset_of(rt: &DynRuntime, offsets: &LayeredCache<u32, i32>, device: u32) -> Result<f64> {
     // There is no fallback, since a guessed offset would give wrong values.
     let query = cascade(rt, [SECOND, 5 * SECOND], move |_: Step| query_offset(device))?;
-    let offset = offsets.get_or_load(&device, || query.into_future()).await?;
+    let offset =
+        offsets.get_or_load(&device, async || query.await.flatten_err()).await.flatten_err()?;
     Ok(f64::from(offset.unwrap_or(0)) / 1_000.0)
 }
 

@@ -1,5 +1,7 @@
 //! A load's error keeps its type and its meaning behind a plain `?`.
 
+#![allow(clippy::expect_used, reason = "a test may fail")]
+
 use mtaio::cache::{DistributedCache, LayeredCache, LayeredError, LoadError, MemoryNode};
 use mtaio::error::find_cause;
 use mtaio::{GiveUp, Runtime, TtlCache};

@@ -1,5 +1,7 @@
 //! With default settings, a load or a refresh that hangs is replaced, and a slow one finishes.
 
+#![allow(clippy::expect_used, reason = "a test may fail")]
+
 use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};

@@ -1,5 +1,7 @@
 //! A loader's closure is called in its caller's task, even for a background refresh.
 
+#![allow(clippy::expect_used, reason = "a test may fail")]
+
 use std::future::Future;
 use std::io;
 use std::sync::Arc;

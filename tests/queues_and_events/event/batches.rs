@@ -26,6 +26,7 @@ mtaio_test::in_virtual_time!(
     seeds = 20;
     a_batch_does_not_wait_longer_than_it_may,
     events_during_a_running_batch_form_the_next_one,
+    a_shutdown_cancels_a_handler_that_hangs,
 );
 
 /// The handled batches.
@@ -323,8 +324,6 @@ async fn a_shutdown_cancels_a_handler_that_hangs<R: Runtime>(rt: R) {
     rt.sleep(LONG).await;
     assert!(seen.lock().unwrap().is_empty(), "no call should run after the shutdown");
 }
-
-in_virtual_time!(seeds = 20; a_shutdown_cancels_a_handler_that_hangs);
 
 #[test]
 fn a_shutdown_reports_a_partial_batch_that_was_dropped_with_its_runtime() {

@@ -1,7 +1,6 @@
 //! The guide's recipe for a cache invalidation that survives the writer's crash.
 
 use std::process::Command;
-use std::time::Duration;
 use std::{env, io, thread};
 
 use mtaio::cache::{CacheNode, DistributedCache, FaultNode, NodeFaults};

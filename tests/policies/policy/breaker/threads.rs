@@ -103,7 +103,7 @@ fn probes_are_bounded_and_it_never_gets_stuck() {
                 open_for: Duration::from_millis(1),
                 ..BreakerSettings::default()
             };
-            let breaker = breaker(&rt, settings.into());
+            let breaker = breaker(&rt, settings);
             crate::policy::breaker::open(&breaker);
             while breaker.try_begin().map(drop).is_err() {
                 thread::yield_now();
