@@ -6,7 +6,7 @@ use std::time::Duration;
 use mtaio::event::{AnyEvent, BatchListener, EventEmitter, Priority, SharedEvent};
 use mtaio::queue::Overflow;
 use mtaio::{Runtime, RuntimeExt};
-use mtaio_test::{Gate, LONG, block_on, eventually, in_virtual_time, ms, on_every_runtime};
+use mtaio_test::{Gate, LONG, block_on, eventually, ms, on_every_runtime};
 
 use crate::event::journal::{Journal, Number, fails};
 
