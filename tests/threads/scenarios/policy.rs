@@ -79,7 +79,8 @@ fn a_batchers_shutdown_sends_and_awaits_every_accepted_input() {
             switch();
             ids.iter().map(|_| Ok::<_, ()>(counted.increment())).collect::<Vec<_>>()
         };
-        let batcher = Batcher::builder_in_order(&rt, write).max_size(2).max_delay(NEVER).concurrency(1);
+        let batcher =
+            Batcher::builder_in_order(&rt, write).max_size(2).max_delay(NEVER).concurrency(1);
         let batcher = batcher.timeout(NEVER).build()?;
 
         let (results, by_the_end) =

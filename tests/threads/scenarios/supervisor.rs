@@ -22,9 +22,9 @@ fn on_demand(rt: &Rt, supervisor: &Supervisor) -> Result<(Trigger, Counter)> {
     let runs = Counter::default();
     let counted = runs.clone();
     let job = async move || {
- counted.increment();
- Ok::<_, String>(())
-};
+        counted.increment();
+        Ok::<_, String>(())
+    };
     Ok((supervisor.try_spawn_at_fixed_rate("job", rt.now() + NEVER, NEVER, job)?, runs))
 }
 
