@@ -216,7 +216,8 @@ async fn a_failure_is_reported_and_the_next_batch_runs<R: Runtime>(rt: R) {
         assert_eq!(emitter.emit(Number(number)).await.failed(), 0);
     }
     let error = batches.shutdown(LONG).await.unwrap_err();
-    assert_eq!(format!("{error:#}"), "not all events were handled: 4 failed, 0 unfinished: no");
+    assert_eq!(error.to_string(), "not all events were handled: 4 failed, 0 unfinished");
+    assert_eq!(std::error::Error::source(&error).unwrap().to_string(), "no");
     assert_eq!((batches.stats().batches, batches.stats().failed), (3, 2));
     let id = batches.id();
     assert_eq!(

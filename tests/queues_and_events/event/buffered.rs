@@ -110,7 +110,8 @@ async fn failures_and_panics_are_counted_and_reported<R: Runtime>(rt: R) {
         assert!(emitter.emit(Number(number)).await.is_ok());
     }
     let error = subscription.shutdown(LONG).await.unwrap_err();
-    assert_eq!(format!("{error:#}"), "not all events were handled: 2 failed, 0 unfinished: no");
+    assert_eq!(error.to_string(), "not all events were handled: 2 failed, 0 unfinished");
+    assert_eq!(std::error::Error::source(&error).unwrap().to_string(), "no");
     assert_eq!((subscription.stats().events, subscription.stats().failed), (4, 2));
     let id = subscription.id();
     assert_eq!(
