@@ -5,6 +5,7 @@ use std::future::pending;
 
 use anyhow::Context;
 use futures::StreamExt as _;
+use mtaio::pipeline::{IncompleteRun, PipelineError};
 use mtaio::time::Deadline;
 use mtaio_test::ms;
 use mtaio_tokio::StrictTokio;
@@ -138,7 +139,8 @@ async fn tenants_that_always_fail_on_a_quiet_service_lose_only_their_own_lines()
         sleep(SECOND).await;
         Line { tenant: number % 6, text: number.to_string() }
     });
-    assert_eq!(finish(ship(&Tokio::current().unwrap(), lines)).await.unwrap(), 250);
+    let error = finish(ship(&Tokio::current().unwrap(), lines)).await.unwrap_err();
+    assert!(error.to_string().ends_with("250 of 300 items failed and were skipped"), "{error}");
     assert_eq!(WRITTEN.take().len(), 50);
 }
 
@@ -202,7 +204,7 @@ async fn healthy_delays(down: u64, tenant_of: fn(u64) -> u64) -> (Duration, Dura
 async fn ship_under(condition: Condition, traffic: Traffic) -> Outcome {
     let line = move |item| Line { tenant: (traffic.tenant_of)(item), text: item.to_string() };
     let lines = traffic.start(&StrictTokio, condition).map(line);
-    let lost = finish(ship(&Tokio::current().unwrap(), lines)).await.unwrap();
+    let lost = lost_lines(finish(ship(&Tokio::current().unwrap(), lines)).await);
 
     let outcome = traffic.outcome();
     assert_eq!(outcome.first.missing + outcome.others.missing, lost, "each loss should be counted");
@@ -216,7 +218,18 @@ async fn ship_for(seconds: u64, line: impl Fn(u64) -> Line + Send) -> u64 {
         sleep_until(arrival(start, number)).await;
         number
     });
-    finish(ship(&Tokio::current().unwrap(), numbers.map(line))).await.unwrap()
+    lost_lines(finish(ship(&Tokio::current().unwrap(), numbers.map(line))).await)
+}
+
+/// A shipper that has lost most of its lines reports their number in an error.
+fn lost_lines(result: anyhow::Result<u64>) -> u64 {
+    result.unwrap_or_else(|error| {
+        let Some(mtaio::Error::Pipeline(error)) = error.downcast_ref() else { panic!("{error:#}") };
+        match **error {
+            PipelineError::Incomplete(IncompleteRun::MostlySkipped { skipped, .. }) => skipped,
+            _ => panic!("{error}"),
+        }
+    })
 }
 
 fn arrival(start: Instant, number: u64) -> Instant {

@@ -331,7 +331,8 @@ async fn items_are_taken_when_there_is_room<R: Runtime>(rt: R) {
     let queue = Queue::new(&rt, 0..12);
     let batch = pipeline::<String>().batch(Batch::size(3).within(ms(5)), slow_batch);
     assert_eq!(batch.build().expect("valid settings").serve(&rt, &queue).await.finished, 12);
-    assert!(queue.state().most_leased <= 6, "{}", queue.state().most_leased);
+    // The running batch, the open one, and the item that waits for room.
+    assert!(queue.state().most_leased <= 7, "{}", queue.state().most_leased);
 }
 
 async fn an_error_in_an_output_is_never_acknowledged<R: Runtime>(rt: R) {
