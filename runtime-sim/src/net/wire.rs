@@ -79,7 +79,7 @@ impl End {
             return Some(io::Error::new(io::ErrorKind::NotConnected, message));
         }
         let failed = self.fails_at().filter(|at| *at <= now)?;
-        if self.reset != Some(failed) {
+        if self.silence.timeout() == Some(failed) {
             return Some(io::ErrorKind::TimedOut.into());
         }
 
@@ -189,7 +189,7 @@ impl Network {
         if me.is_closed {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
-        let room = match peer.is_gone {
+        let room = match peer.is_gone && !is_blocked {
             true => buf.len(),
             false => link.buffer.saturating_sub(peer.incoming.len()),
         };
@@ -228,7 +228,10 @@ impl Network {
         if peer.is_gone {
             // The peer's host no longer knows this connection, so it responds with a reset.
             me.is_unanswered = true;
-            if !is_blocked {
+            if is_blocked {
+                // Nobody reads these bytes, but they use up the room for further writes.
+                peer.incoming.push(bytes, HELD);
+            } else {
                 let answer = now.saturating_add(link.latency).saturating_add(link.latency);
                 me.reset_by(answer);
             }
@@ -342,11 +345,12 @@ impl Network {
             return;
         }
         let link = self.link_of(id);
+        let is_blocked = self.is_blocked_wire(id);
         let wire = &mut self.wires[id];
         for side in [0, 1] {
             let (me, peer) = wire.sides(side);
             let read = [me.incoming.next(), me.fails_at()].into_iter().flatten().min();
-            let has_room = peer.is_gone || peer.incoming.len() < link.buffer;
+            let has_room = (peer.is_gone && !is_blocked) || peer.incoming.len() < link.buffer;
             let write = if has_room { Some(now) } else { me.fails_at() };
             self.woken.extend(me.reader.ready(net, id, read));
             self.woken.extend(me.writer.ready(net, id, write));

@@ -251,7 +251,7 @@ fn a_write_that_waits_for_a_vanished_peer_times_out() {
         let (net, mut connection) = connected(&rt, Link::new()).await;
         net.partition(["client"], ["server"]);
 
-        let error = connection.write_all(&vec![0; 100_000]).await.unwrap_err();
+        let error = connection.write_all(&vec![0; 1_000_000]).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::TimedOut);
         assert_eq!(rt.now(), Instant::ZERO + Duration::from_secs(15 * 60));
     });
