@@ -278,6 +278,8 @@ fn event_metrics() {
                 ("emitter_suppressed_total", 0.0),
                 ("emitter_dropped_total", 0.0),
                 ("emitter_looped_total", 0.0),
+                ("emitter_overflowed_total", 0.0),
+                ("emitter_in_flight", 0.0),
             ],
         );
         let topics = Topics::<u32>::retaining(5);
@@ -288,6 +290,7 @@ fn event_metrics() {
                 ("topics_subscribers", 0.0),
                 ("topics_retained", 1.0),
                 ("topics_published_total", 1.0),
+                ("topics_overflowed_total", 0.0),
             ],
         );
         let mut stats = mtaio::event::SubscriberStats::default();

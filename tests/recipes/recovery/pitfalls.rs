@@ -53,8 +53,8 @@ fn the_adaptive_limits_of_several_instances_must_start_below_the_capacity() {
 fn the_rate_of_a_busy_service_regrows_under_the_default_rule_but_not_under_steps() {
     let plan = Plan { limit: Limit::AdaptiveRate(Rule::Steps), ..Plan::generate(721) };
     let remedy = Plan { limit: Limit::AdaptiveRate(Rule::Recovering), ..plan };
-    assert_eq!(Recovery::within(&plan, 3 * TARGET).seconds, None);
-    assert!(Recovery::within(&remedy, 3 * TARGET).seconds.is_some());
+    assert_eq!(Recovery::within(&plan, 5 * TARGET).seconds, None);
+    assert!(Recovery::within(&remedy, 5 * TARGET).seconds.is_some());
 }
 
 /// At five calls a second, the budget's minimum of ten retries a second is no limit.

@@ -68,10 +68,12 @@ async fn stored(jobs: &Jobs) -> u64 {
 }
 
 /// Returns as the freeze ends. The server's side has forgotten the connection, without a reset.
+/// That happens too late for TCP keepalive to notice.
 async fn freeze_and_drop_the_connection(World { rt, net, redis, api }: &World) {
     api.stall(10 * MINUTE);
+    rt.sleep(10 * MINUTE - 10 * SECOND).await;
     net.partition(["api"], ["redis"]);
     redis.listen(&net.host("redis").restart(), 6379).unwrap();
     net.heal();
-    rt.sleep(10 * MINUTE).await;
+    rt.sleep(10 * SECOND).await;
 }
