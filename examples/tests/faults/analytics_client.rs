@@ -64,7 +64,7 @@ fn no_event_is_lost_in_outages_or_while_the_key_is_expired() {
 }
 
 #[test]
-fn an_invalid_event_loses_its_batch_and_delays_no_other() {
+fn an_invalid_event_costs_no_other() {
     simulate(async |rt| {
         let client = Client::new(&rt, 2).unwrap();
         client.track(0, "").unwrap();
@@ -72,8 +72,8 @@ fn an_invalid_event_loses_its_batch_and_delays_no_other() {
 
         let error = client.shutdown(SECOND).await.unwrap_err();
         assert!(matches!(&error, Error::Unsent(text) if text.contains("422")), "{error}");
-        assert_stored(2..6);
-        assert_eq!((client.lost_events(), SESSIONS.succeeded().len()), (2, 1));
+        assert_stored(1..6);
+        assert_eq!((client.lost_events(), SESSIONS.succeeded().len()), (1, 1));
     });
 }
 
