@@ -7,7 +7,7 @@ use std::time::Duration;
 use mtaio::error::find_cause;
 use mtaio::queue::{BatchWriter, BatchWriterStats};
 use mtaio::{GiveUp, RetryAfter, Runtime, RuntimeExt};
-use mtaio_test::{in_virtual_time, ms};
+use mtaio_test::{in_virtual_time, ms, on_every_real_runtime};
 
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
@@ -202,6 +202,21 @@ async fn large_items_fill_a_writer_at_a_weight_of_64_million<R: Runtime>(rt: R) 
         writer.shutdown(SECOND).await.unwrap_err();
     }
 }
+
+/// Short forms of the cases above. Their results don't depend on how long a call takes.
+async fn a_short_import_loses_no_valid_item<R: Runtime>(rt: R) {
+    let cases: [(Api, usize); 3] = [
+        (|_, batch| refuse_if(batch.iter().any(|item| item % 100 == 7)), 198),
+        (|_, batch| refuse_if(batch.len() > 20), 200),
+        (|time, _| if time < ms(100) { Err(GiveUp::new("401").into()) } else { Ok(()) }, 200),
+    ];
+    for (api, valid) in cases {
+        let Outcome { stored, stats, .. } = run(&rt, Producer::Import, 200, api).await;
+        assert_eq!(stored.len(), valid, "{stats:?}");
+    }
+}
+
+on_every_real_runtime!(a_short_import_loses_no_valid_item);
 
 in_virtual_time!(
     seeds = 5;
