@@ -14,6 +14,9 @@ use crate::retryable::verdict::verdicts;
 /// The minimum delay once a task has had more excused errors than its limit allows restarts.
 const MIN_OUTAGE_DELAY: Duration = Duration::from_secs(1);
 
+/// The shortest run that ends an outage, however low `healthy_after` is.
+pub(super) const MIN_RECOVERY: Duration = Duration::from_secs(60);
+
 /// The recent exits of one task.
 pub(super) struct Exits {
     /// `None` if restarts are unlimited.

@@ -29,6 +29,7 @@ in_virtual_time!(
     a_task_is_restarted_even_if_dropping_its_error_panics,
     by_default_a_task_is_restarted_through_outages_of_under_an_hour,
     by_default_errors_stop_the_service_after_an_hour,
+    a_short_healthy_after_does_not_excuse_errors_forever,
     exits_that_are_no_outage_always_count,
     with_an_explicit_limit_every_error_counts,
     a_task_without_a_backoff_does_not_spin_through_an_outage,
@@ -164,6 +165,24 @@ async fn by_default_errors_stop_the_service_after_an_hour<R: Runtime>(rt: R) {
     let (error, took) = until_given_up(&rt, Restart::new(), || anyhow::bail!("down")).await;
     assert!(error.ends_with("it failed: down"), "{error}");
     assert!((HOUR..HOUR + 6 * MINUTE).contains(&took), "{took:?}");
+}
+
+async fn a_short_healthy_after_does_not_excuse_errors_forever<R: Runtime>(rt: R) {
+    let restart = Restart::new().healthy_after(ms(5_000));
+    let tasks = Supervisor::new(&rt, &CancellationToken::new()).restart(restart).unwrap();
+    let clock = rt.clone();
+    tasks.try_spawn("orders", move || {
+        let clock = clock.clone();
+        async move {
+            clock.sleep(ms(10_000)).await;
+            Err::<(), _>("the connect timed out")
+        }
+    });
+
+    let start = rt.now();
+    tasks.run_until(rt.sleep(2 * HOUR), LONG).await.unwrap_err();
+    let elapsed = rt.now() - start;
+    assert!((HOUR..HOUR + 5 * MINUTE).contains(&elapsed), "{elapsed:?}");
 }
 
 async fn exits_that_are_no_outage_always_count<R: Runtime>(rt: R) {
