@@ -20,6 +20,7 @@ on_every_runtime!(
     seeds = 20;
     no_item_is_committed_after_a_failed_one,
     skipping_most_items_is_an_error,
+    a_few_bad_lines_in_every_file_are_no_outage,
     a_drain_that_drops_items_is_an_error,
     only_an_inherited_deadline_is_an_error,
     an_awaited_run_does_not_drop_the_errors_in_its_outputs,
@@ -162,6 +163,18 @@ async fn skipping_most_items_is_an_error<R: Runtime>(rt: R) {
         let keeping = start().try_dead_letter(async |_| anyhow::Ok(()));
         let keeping = keeping.build().expect("valid settings");
         assert!(keeping.run(&rt, stream::iter(0..items)).await.into_result().is_ok());
+    }
+}
+
+async fn a_few_bad_lines_in_every_file_are_no_outage<R: Runtime>(rt: R) {
+    for (bad, is_ok) in [(1, true), (6, false)] {
+        let store = async move |line: u64| if line < bad { bail!("refused") } else { Ok(()) };
+        let import = pipeline::<anyhow::Error>().flat_map(|lines: u64| 0..lines).then(store);
+        let import = import.skip().build().expect("valid settings");
+
+        let report = import.run(&rt, stream::iter([10; 100])).await;
+        assert_eq!(report.skipped, 100);
+        assert_eq!(report.into_result().is_ok(), is_ok, "{bad} of 10 lines are bad");
     }
 }
 
