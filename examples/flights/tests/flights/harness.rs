@@ -132,7 +132,7 @@ pub fn binary_path() -> &'static Path {
 }
 
 /// Whether the binary is built from this checkout and newer than all files in the list of
-/// dependencies that Cargo writes. `.ci/compat` builds another one into the same folder.
+/// dependencies that Cargo writes. Another checkout may build one into the same folder.
 fn is_up_to_date(binary: &Path) -> bool {
     let modified = |path: &Path| fs::metadata(path).and_then(|metadata| metadata.modified());
     let Ok(built) = modified(binary) else {
