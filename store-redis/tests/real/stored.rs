@@ -17,6 +17,7 @@ use crate::common::hosts::{On, PATIENCE, on_tokio_and_smol};
 
 on_tokio_and_smol!(
     stored_tokens_and_permits_count,
+    stored_lower_settings_apply,
     stored_debts_pauses_and_suspensions_apply,
     stored_leases_and_claims_hold_until_they_end,
 );
@@ -52,6 +53,36 @@ async fn stored_tokens_and_permits_count(on: On) {
         builder.timeout(PATIENCE).build(&on.rt).expect("valid settings").without_waiting();
     let _held = permits.acquire_many(3).await.expect("should be admitted");
     let error = permits.acquire().await.expect_err("the limit should be reached");
+    assert!(matches!(error, AcquireError::Limited { .. }), "{error}");
+}
+
+/// The lines are those of commit 11c11361, with the time set to the year 2100. The first query
+/// moves that to the present, so they are stored again in case the machine has stalled since.
+async fn stored_lower_settings_apply(on: On) {
+    /// One token a day, and a bucket of 3.
+    const RATE: &str = "0.000011574074074074073 3 4102444800000\n";
+    const PERMITS: &str = "3 3 4102444800000\n";
+
+    let server = Server::start();
+    let node = on.node(&server);
+
+    let per_hour = Rate::new(1, HOUR).expect("valid rate");
+    set(&node, "mtaio:rate:|settings|calls", RATE.to_owned()).await;
+    let builder = SharedRateLimiter::builder(&node, "calls", per_hour, 10).timeout(PATIENCE);
+    let tokens = builder.build(&on.rt).expect("valid settings").without_waiting();
+    tokens.acquire_many(3).await.expect("should be admitted");
+    set(&node, "mtaio:rate:|settings|calls", RATE.to_owned()).await;
+    let error = tokens.acquire().await.expect_err("the stored bucket should be empty");
+    let hours = error.retry_after().map(|after| after.div_duration_f64(HOUR).round() as u32);
+    assert_eq!(hours, Some(24), "{error}");
+
+    set(&node, "mtaio:permits:|settings|calls", PERMITS.to_owned()).await;
+    let builder = SharedConcurrencyLimiter::builder(&node, "calls", 10).ttl(10 * PATIENCE);
+    let permits =
+        builder.timeout(PATIENCE).build(&on.rt).expect("valid settings").without_waiting();
+    let _held = permits.acquire_many(3).await.expect("should be admitted");
+    set(&node, "mtaio:permits:|settings|calls", PERMITS.to_owned()).await;
+    let error = permits.acquire().await.expect_err("the stored limit should be reached");
     assert!(matches!(error, AcquireError::Limited { .. }), "{error}");
 }
 

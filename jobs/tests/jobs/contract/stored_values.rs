@@ -1,12 +1,12 @@
-//! The exact bytes of attributes, steps and histories, which every store keeps as they are.
+//! The exact bytes of attributes, steps, histories and schedules, which every store keeps as is.
 //! `docs/internals/formats.md` describes them.
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use mtaio_jobs::store::{End, Started, StoredStep, Update};
+use mtaio_jobs::store::{End, NewJob, Started, StoredStep, Update};
 use mtaio_jobs::{
     AttemptOutcome, FailedJob, Job, JobExt, JobQueue, JobQueueBuilder, JobState, MemoryStore,
-    UndoExt,
+    Overlap, UndoExt,
 };
 use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
@@ -242,6 +242,47 @@ fn a_postponement_without_marks_is_recognized_by_its_error() {
         let record = store.find("a").await.unwrap();
         assert_eq!((record.state, record.last_error.as_deref()), (JobState::Delayed, Some(ERROR)));
     });
+}
+
+/// The schedule catches up on a missed run only if it recognizes its registration, and replaces
+/// the earlier run only if it finds its marker. Both are stored as by commit 11c11361.
+#[test]
+fn a_stored_schedule_catches_up_and_finds_its_earlier_run() {
+    const EARLIER: &str = "hourly 2027-01-15T08:00:00Z";
+
+    for (zone, stored) in
+        [(None, "0 * * * * UTC"), (Some("Europe/Berlin"), "0 * * * * Europe/Berlin")]
+    {
+        Sim::run(0, |sim| async move {
+            sim.set_wall_clock(UNIX_EPOCH + START);
+            let store = MemoryStore::new();
+            for (name, id, payload) in [
+                ("mails (schedule hourly)", "registration", stored),
+                ("mails (runs of hourly)", EARLIER, ""),
+                ("mails", EARLIER, r#""""#),
+            ] {
+                let direct = Direct::with(&sim, store.clone(), |_| JobQueue::builder(name));
+                direct.push([NewJob::new(id, payload)]).await;
+            }
+            sim.sleep(5_400 * SECOND).await;
+
+            let queue = JobQueue::<String>::builder("mails").build(&sim, store).unwrap();
+            let mut hourly = queue.schedule("0 * * * *", "hourly", |_| String::new());
+            if let Some(zone) = zone {
+                hourly = hourly.time_zone(zone);
+            }
+            let _hourly = hourly.overlap(Overlap::Replace).start().unwrap();
+            sim.sleep(60 * SECOND).await;
+
+            let ran = Notes::default();
+            let run = queue.run(1, async |job: Job<String>| {
+                ran.add(job.id());
+                anyhow::Ok(())
+            });
+            run.until_empty().await.into_result().unwrap();
+            assert_eq!(ran.all(), ["hourly 2027-01-15T09:00:00Z"], "{stored}");
+        });
+    }
 }
 
 /// Cancels the job `a` after its step `charge`, and takes it to undo that.
