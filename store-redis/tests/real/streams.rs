@@ -223,7 +223,8 @@ async fn a_key_of_another_type_ends_the_run(on: On) {
     let same = pipeline::<String>().map(|entry: Entry| entry).build().expect("valid settings");
     let report = same.serve(&on.rt, &orders).await;
     let error = report.into_result().expect_err("a key of another type should be an error");
-    assert!(mtaio::with_causes(&error).contains("WRONGTYPE"), "{error}");
+    let text = mtaio::with_causes(&error.into_std());
+    assert!(text.contains("WRONGTYPE"), "{text}");
     let error = orders.take().await.expect_err("a key of another type should be an error");
     assert!(matches!(error, StreamError::Server(_)), "{error}");
 }
