@@ -79,7 +79,7 @@ async fn costs_and_pauses_are_stored_in_the_first_format(on: On) {
     let error = theirs.acquire().await.expect_err("the limiter should be paused");
     assert!(matches!(error, AcquireError::Limited { .. }), "{error}");
     let calls = theirs.stats().calls;
-    drop(cheap.expect("should be admitted"));
+    cheap.expect("should be admitted").settle(0);
     on.until("the refund isn't sent", async || theirs.stats().calls > calls).await;
     stored(9.0, true).await;
     costly.expect("should be admitted").settle(u32::MAX);
