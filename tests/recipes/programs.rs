@@ -15,4 +15,3 @@ macro_rules! program {
         mod $name {}
     };
 }
-

@@ -28,7 +28,7 @@ fn the_layers_recover_from_any_passing_disturbance() {
     let is_set = |name| env::var_os(name).is_some_and(|value| value == "1");
     let seeds = if is_set("MTAIO_SOAK") {
         300
-    } else if is_set("MTAIO_ALL_SEEDS") {
+    } else if is_set("MTAIO_MORE_SEEDS") {
         40
     } else {
         8

@@ -21,11 +21,6 @@ const MAX_RECOVERY: Duration = Duration::from_secs(45);
 type Results = [(Graph, Outcome)];
 
 #[test]
-fn faults_do_not_spread_in_a_sample_of_graphs() {
-    assert_contained(&measure(&[1, 3, 7, 8, 10, 11, 12], Config::Page));
-}
-
-#[test]
 #[ignore = "slow: `.ci/run graphs` runs it"]
 fn all_graphs_contain_their_faults_with_the_page() {
     let results = measure(&seeds(), Config::Page);

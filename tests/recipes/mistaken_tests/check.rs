@@ -112,7 +112,10 @@ fn is_backtrace(line: &str) -> bool {
 fn run(setting: &str, test: &str, version: &str) -> (bool, String) {
     let (variable, value) = setting.split_once('=').unwrap();
     let mut command = this_binary();
-    command.args(["--exact", test, "--nocapture"]).env(VERSION, version).env(variable, value);
+    command
+        .args(["--exact", test, "--include-ignored", "--nocapture"])
+        .env(VERSION, version)
+        .env(variable, value);
 
     let output = command.output().unwrap();
     let has_passed = String::from_utf8_lossy(&output.stdout).contains("ok. 1 passed");

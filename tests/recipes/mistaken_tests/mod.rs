@@ -9,6 +9,7 @@ macro_rules! mistakes {
     ($($name:ident: $diagnosis:ident $(after $panic:literal)? $(in $($task:literal),+)?;)*) => {
         mod reports {
             $(#[test]
+            #[ignore = "slow: `.ci/run planted-bugs` runs it"]
             fn $name() {
                 let mistake = crate::mistaken_tests::check::Mistake {
                     scenario: |world| Box::pin(super::$name(world)),

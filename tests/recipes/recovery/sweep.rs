@@ -11,11 +11,6 @@ use super::plan::{Client, Disturbance, Front, Limit, Plan};
 const SERVICES: u64 = 1_000;
 
 #[test]
-fn a_sample_of_services_recovers() {
-    assert_recover(&Vec::from_iter(0..25));
-}
-
-#[test]
 #[ignore = "slow: `.ci/run recovery` runs it"]
 fn a_thousand_services_recover() {
     let seeds = env::var("MTAIO_RECOVERY_SEEDS").unwrap_or_else(|_| format!("0..{SERVICES}"));

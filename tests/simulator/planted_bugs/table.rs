@@ -88,6 +88,7 @@ impl Row {
 }
 
 #[test]
+#[ignore = "slow: `.ci/run planted-bugs` runs it"]
 fn the_docs_show_what_is_found() {
     let write = env::var_os(WRITE).is_some();
     let rows: Vec<Row> =
@@ -145,6 +146,7 @@ fn with_table(docs: &str, total: &[String], rows: &[Row], slowest: Duration) -> 
 }
 
 #[test]
+#[ignore = "slow: `.ci/run planted-bugs` runs it"]
 fn tokio_finds_nothing_in_correct_programs() {
     for bug in CORPUS {
         assert_eq!(on_tokio::run(bug, Code::Fixed), Ending::Passed, "{}", bug.name);

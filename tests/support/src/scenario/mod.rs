@@ -35,25 +35,28 @@ pub const LONG: Duration = Duration::from_secs(10);
 
 /// Whether this is the long run of `.ci/run soak`.
 pub fn is_soak() -> bool {
-    std::env::var_os("MTAIO_SOAK").is_some_and(|value| value == "1")
+    is_set("MTAIO_SOAK")
 }
 
 /// The number of seeds or rounds for a slow test: a fifth of `seeds`, or all of them with
-/// `MTAIO_ALL_SEEDS=1`, which `.ci/run test-more` sets.
+/// `MTAIO_MORE_SEEDS=1`, which `.ci/run test-more` sets.
 pub fn scaled(seeds: u64) -> u64 {
-    let wants_all = std::env::var_os("MTAIO_ALL_SEEDS").is_some_and(|value| value == "1");
-    if wants_all { seeds } else { seeds.div_ceil(5) }
+    if is_set("MTAIO_MORE_SEEDS") { seeds } else { seeds.div_ceil(5) }
 }
 
-/// The first `count` seeds, or a tenth of them with `MTAIO_FEW_SEEDS=1`, which `.ci/emulate` sets.
+/// The seeds of a scenario: a fifth of `count`, or all of them with `MTAIO_ALL_SEEDS=1`, which
+/// `.ci/run` sets.
 fn first_seeds(count: u64) -> Range<u64> {
-    let wants_few = std::env::var_os("MTAIO_FEW_SEEDS").is_some_and(|value| value == "1");
-    0..if wants_few { count.div_ceil(10) } else { count }
+    0..if is_set("MTAIO_ALL_SEEDS") { count } else { count.div_ceil(5) }
+}
+
+fn is_set(variable: &str) -> bool {
+    std::env::var_os(variable).is_some_and(|value| value == "1")
 }
 
 /// Creates a `#[test]` for each scenario on each runtime: `sim::scenario` and those of
-/// [`crate::on_every_real_runtime`]. Simulations run it with 100 seeds by default;
-/// `on_every_runtime!(seeds = 10; scenario_a, scenario_b)` sets another number.
+/// [`crate::on_every_real_runtime`]. Simulations run it with 20 seeds, and with 100 in the gate.
+/// `on_every_runtime!(seeds = 10; scenario_a, scenario_b)` sets another number for the gate.
 ///
 /// All runtimes are passed as [`DynRuntime`](mtaio_runtime::DynRuntime), so that each scenario is
 /// compiled once rather than for each runtime. [`crate::on_every_type`] is for components that are

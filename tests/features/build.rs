@@ -1,0 +1,3 @@
+//! Cargo uses build dependencies only if there is a build script.
+
+fn main() {}
