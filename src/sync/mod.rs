@@ -2,6 +2,7 @@
 //! with their hasher, and collections that release unused memory.
 
 mod hasher;
+mod key_queues;
 mod lock;
 mod numbered;
 mod ownership;
@@ -16,6 +17,7 @@ mod waiters;
 mod wakers;
 
 pub use self::hasher::{KeyedHasher, KeyedState};
+pub(crate) use self::key_queues::{KeyQueues, Place};
 pub(crate) use self::lock::{Held, Lock, lock};
 pub(crate) use self::numbered::Numbered;
 pub(crate) use self::ownership::{OwnState, Survivors, count_handles};
