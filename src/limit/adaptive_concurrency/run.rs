@@ -11,7 +11,7 @@ use self::sealed::Fallible;
 use super::adaptive_concurrency::AdaptiveConcurrency;
 use crate::callback::Callback;
 use crate::limit::error::AcquireError;
-use crate::limit::limiter::{LimitedRun, LimiterExt, Outcome};
+use crate::limit::limiter::{LimitedRun, LimiterExt, Outcome, wrap_judged};
 
 impl<R: Runtime> AdaptiveConcurrency<R> {
     /// Waits for a permit, and then runs `future`, which must return a `Result`.
@@ -60,12 +60,7 @@ impl<R: Runtime> AdaptiveConcurrency<R> {
         F: Callback<A, Output: Fallible + Send, Future: Send> + Send + 'static,
         A: Send + 'static,
     {
-        let limiter = self.clone();
-        move |argument| {
-            let limiter = limiter.clone();
-            let f = f.clone();
-            Box::pin(async move { limiter.run(async move { f.call(argument).await }).await })
-        }
+        wrap_judged(self.clone(), Fallible::outcome, f)
     }
 }
 
