@@ -33,7 +33,7 @@
 //! | sorted sets | `ZADD`, `ZINCRBY`, `ZREM`, `ZREMRANGEBYSCORE`, `ZRANGE` without `BYLEX`, `ZRANGEBYSCORE`, `ZRANGEBYLEX`, `ZRANK`, `ZSCORE`, `ZCARD`, `ZCOUNT`, `ZPOPMIN`, `ZPOPMAX` |
 //! | streams | `XADD`, `XDEL`, `XTRIM`, `XLEN`, `XRANGE`, `XREVRANGE`, `XGROUP`, `XREADGROUP` (including `BLOCK`), `XACK`, `XPENDING`, `XCLAIM`, `XAUTOCLAIM` |
 //! | channels | `PUBLISH`, `SUBSCRIBE`, `UNSUBSCRIBE` |
-//! | server | `TIME`, which reads the wall clock |
+//! | server | `TIME`, which reads the wall clock; `INFO memory`, which says that no key is evicted |
 //! | connections | `PING`, `ECHO`, `HELLO`, `AUTH`, `SELECT 0`, `CLIENT` with `ID`, `INFO`, `SETNAME`, `SETINFO`, `KILL ID` and `TRACKING` with `BCAST` |
 //! | scripts | `EVAL`, `EVALSHA`, `SCRIPT` with `LOAD`, `EXISTS` and `FLUSH` |
 //!
@@ -45,7 +45,8 @@
 //! or `struct`, and `math.random` returns the same numbers in each run. The feature needs a C compiler.
 //!
 //! Without the feature, give the server a [function](Redis::script) that implements the script. The scripts behind
-//! `mtaio-redis`'s shared limits are built in, and need neither.
+//! `mtaio-redis`'s shared limits and leases need none, because the server then runs its own copies
+//! of them in Rust. With the feature, it always runs the real scripts.
 //!
 //! As on a real server, `EVALSHA` returns the error `NOSCRIPT` until the script's source has been sent.
 //!
@@ -75,6 +76,7 @@ use self::data::{Change, Data};
 use self::session::Session;
 use crate::net::Host;
 
+#[cfg(any(test, not(feature = "lua")))]
 mod built_in;
 mod channels;
 mod claims;

@@ -5,7 +5,7 @@ use sha1_smol::Sha1;
 
 use super::data::Data;
 use super::parse::integer;
-use super::{Reply, built_in, lua};
+use super::{Reply, lua};
 
 pub(super) type Function = dyn Fn(&mut ScriptCall<'_>) -> Reply + Send + Sync;
 
@@ -103,10 +103,9 @@ impl Scripts {
     ) -> Reply {
         data.has_resp3 = false;
         let mut call = ScriptCall { data, keys, arguments };
-        match (self.functions.get(sha1), built_in::find(sha1)) {
-            (Some(function), _) => function(&mut call),
-            (None, Some(function)) => function(&mut call),
-            (None, None) => self.lua.run(sha1, text, &mut call),
+        match self.functions.get(sha1) {
+            Some(function) => function(&mut call),
+            None => self.lua.run(sha1, text, &mut call),
         }
     }
 

@@ -1,4 +1,5 @@
-//! Rust implementations of the `mtaio-redis` scripts.
+//! Rust copies of the `mtaio-redis` scripts, for builds without the `lua` feature. They spare users
+//! a C compiler.
 
 use std::str;
 
@@ -348,15 +349,9 @@ fn hold(call: &mut ScriptCall<'_>) -> Reply {
     reply(fence, ends - now)
 }
 
-/// Whether the server evicts keys, according to its `INFO` reply.
-fn may_evict(call: &mut ScriptCall<'_>) -> Reply {
-    let Reply::Bulk(info) = call.call(&[b"INFO", b"memory"]) else {
-        return Reply::Array(vec![Reply::Integer(0)]);
-    };
-    let info = String::from_utf8_lossy(&info).into_owned();
-    let policy = info.lines().find_map(|line| line.strip_prefix("maxmemory_policy:"));
-    let evicts = policy.is_some_and(|policy| policy.trim() != "noeviction");
-    Reply::Array(vec![Reply::Integer(evicts.into())])
+/// Reports that the server evicts no keys.
+fn may_evict(_: &mut ScriptCall<'_>) -> Reply {
+    Reply::Array(vec![Reply::Integer(0)])
 }
 
 fn numbers<'a, const N: usize>(words: impl Iterator<Item = &'a [u8]>) -> Option<[f64; N]> {
@@ -369,26 +364,4 @@ fn wrong_arguments() -> Reply {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::fs;
-    use std::path::Path;
-
-    /// If this test fails, an `mtaio-redis` script has changed. Update its function here to match.
-    #[test]
-    fn each_script_has_its_function() {
-        let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("../store-redis/src");
-        for name in [
-            "protocol/change_if.lua",
-            "may_evict.lua",
-            "lease/hold.lua",
-            "limit/adjust_tokens.lua",
-            "limit/lowest_settings.lua",
-            "limit/share_permits.lua",
-            "limit/take_tokens.lua",
-        ] {
-            let text = fs::read(scripts.join(name)).unwrap();
-            let sha1 = sha1_smol::Sha1::from(text).digest().to_string();
-            assert!(super::find(&sha1).is_some(), "{name}: {sha1}");
-        }
-    }
-}
+mod tests;
