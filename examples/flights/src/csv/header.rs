@@ -15,6 +15,10 @@ const PACKED: [(&[u8], &str); 4] = [
     (b"(\xb5/\xfd", "unzstd"),
 ];
 
+/// Why a file with NUL in its header is rejected.
+const HAS_NUL: &str = "has NUL bytes, as a binary file or UTF-16 without a byte-order mark does: \
+    save it as CSV in UTF-8";
+
 /// How many lines are searched for the header. A title and notes may precede it.
 const SEARCHED: usize = 20;
 
@@ -50,12 +54,13 @@ impl<const N: usize> Header<N> {
             return Err(format!("is empty, where a header with {} is needed", required.join(", ")));
         };
         let is_control = |byte: &u8| byte.is_ascii_control() && !byte.is_ascii_whitespace();
-        if missing(&line) > 0 && text.iter().take(1_000).any(is_control) {
-            let packed = PACKED.iter().find(|(start, _)| text.starts_with(start));
-            let unpack = |(_, tool): &(&[u8], &str)| {
-                format!("is compressed: unpack it first, with `{tool}`")
-            };
-            return Err(packed.map_or("is not text: save it as CSV".to_owned(), unpack));
+        let has_nul = text[..line.end].contains(&b'\0');
+        if has_nul || missing(&line) > 0 && text.iter().take(1_000).any(is_control) {
+            return Err(match PACKED.iter().find(|(start, _)| text.starts_with(start)) {
+                Some((_, tool)) => format!("is compressed: unpack it first, with `{tool}`"),
+                None if has_nul => HAS_NUL.to_owned(),
+                None => "is not text: save it as CSV".to_owned(),
+            });
         }
         let names =
             line.names.as_ref().map_err(|reason| format!("the header is malformed: {reason}"))?;

@@ -67,9 +67,6 @@ impl Text {
 
     fn push(&mut self, byte: u8) {
         match byte {
-            // Fixed-width exports pad cells with NUL, and UTF-16 without a BOM has one next to each
-            // letter.
-            b'\0' => return,
             b'\n' if self.last == b'\r' => {}
             b'\n' | b'\r' => {
                 self.piece.push(b'\n');

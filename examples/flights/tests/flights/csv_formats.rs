@@ -51,7 +51,7 @@ fn summary() -> Value {
 /// How a table is saved.
 type Form = fn(&str) -> Vec<u8>;
 
-const FORMS: [(&str, Form); 31] = [
+const FORMS: [(&str, Form); 30] = [
     ("clean", |table| table.into()),
     ("no last line end", |table| table.trim_end().into()),
     ("Windows line ends", |table| table.replace('\n', "\r\n").into()),
@@ -61,7 +61,6 @@ const FORMS: [(&str, Form); 31] = [
     ("UTF-8 with a byte-order mark", |table| format!("\u{feff}{table}").into()),
     ("UTF-16", |table| utf16(&format!("\u{feff}{table}"), u16::to_le_bytes)),
     ("UTF-16, big-endian", |table| utf16(&format!("\u{feff}{table}"), u16::to_be_bytes)),
-    ("UTF-16 without a mark", |table| utf16(table, u16::to_le_bytes)),
     ("UTF-16 in Chinese", |table| {
         utf16(&format!("\u{feff}{}", with_column(table, "上海，\u{2c22}")), u16::to_le_bytes)
     }),
@@ -75,7 +74,7 @@ const FORMS: [(&str, Form); 31] = [
     ("spaces around quotes", |table| quoted(table, "\" , \"").into()),
     ("spaces around cells", |table| table.replace(',', " ,  ").into()),
     ("no-break spaces around cells", |table| table.replace(',', "\u{a0},\u{a0}").into()),
-    ("cells of fixed width", |table| table.replace(',', " \0\0,").into()),
+    ("cells of fixed width", |table| table.replace(',', "      ,").into()),
     ("lowercase codes", |table| table.replace("AA,", "aa,").replace(",N", ",n").into()),
     ("names in capitals", |table| with_header(table, &str::to_uppercase).into()),
     ("names in words", |table| with_header(table, &|names| names.replace('_', " ")).into()),
@@ -257,11 +256,26 @@ fn says_why_a_header_is_refused() {
             "January\n\ncarrier;dep_time;tailnum\n",
             "has no column `dep_delay`, its columns are carrier",
         ),
-        ("PK\u{3}\u{4}\u{14}\0\u{6}\0", "is not text: save it as CSV"),
+        ("PK\u{3}\u{4}\u{14}\0\u{6}\0", "has NUL bytes, as a binary file"),
+        ("\u{1}\u{2}\u{3}\n", "is not text: save it as CSV"),
     ] {
         let file = files.add("flights.csv", header.as_bytes());
         files.run([]).refused(&format!("{file}: {reason}"));
     }
+}
+
+#[test]
+fn rejects_utf_16_without_a_byte_order_mark() {
+    for to_bytes in [u16::to_le_bytes, u16::to_be_bytes] {
+        let files = Files::new("no-mark").with_flights(&utf16(CLEAN[0], to_bytes));
+        files.run([]).refused("UTF-16 without a byte-order mark does: save it as CSV in UTF-8");
+    }
+}
+
+#[test]
+fn a_cell_with_nul_is_not_read_as_another_value() {
+    let flights = b"carrier,dep_time,dep_delay,tailnum\nAA,517,1\x002,N1\nAA\0,530,1,N1\n";
+    Files::new("nul").with_flights(flights).run([]).refused("`dep_delay` has a NUL byte");
 }
 
 #[test]
