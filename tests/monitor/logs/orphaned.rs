@@ -12,6 +12,7 @@ use mtaio::{DynRuntime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::log::set_subscriber;
 use mtaio_test::{Host, LONG, SmolOwn, TokioCurrentThread, block_on, ms};
+use mtaio_tokio::CurrentTokio;
 
 use super::{event_lines, logged, recorder};
 
@@ -61,6 +62,15 @@ fn each_policy_warns_once<H: Host>() {
 #[test]
 fn each_policy_warns_once_on_tokio() {
     each_policy_warns_once::<TokioCurrentThread>();
+}
+
+#[test]
+fn a_policy_on_current_tokio_warns_outside_tokio() {
+    let policy = Policy::builder(&CurrentTokio).timeout(LONG).build().unwrap();
+    let hang = || start(policy.run(async |_| pending::<Result<(), &str>>().await));
+
+    TokioCurrentThread::run(async |_| assert_eq!(warnings(hang), 0));
+    assert_eq!(warnings(hang), 1);
 }
 
 #[test]
