@@ -4,7 +4,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use mtaio::{CancellationToken, RuntimeExt};
-use mtaio_jobs::{Job, JobQueue};
+use mtaio_jobs::{Job, JobQueue, Overlap};
 use mtaio_redis::jobs::RedisJobs;
 use mtaio_redis::{Address, Endpoint, RedisNode};
 use mtaio_sim::Sim;
@@ -27,7 +27,7 @@ fn one_of_five_instances_runs_each_job() {
         };
         let start = |instance| {
             let schedule = queue(instance).schedule("*/10 * * * *", "often", |_| String::new());
-            schedule.start().unwrap()
+            schedule.overlap(Overlap::Queue).start().unwrap()
         };
         rt.sleep(MINUTE).await;
         let instances: Vec<_> = (0..5).map(start).collect();
@@ -42,14 +42,14 @@ fn one_of_five_instances_runs_each_job() {
         let run = reports.run(2, async |job: Job<String>| {
             let mut ids = ids.lock().unwrap();
             ids.push(job.id().to_owned());
-            if ids.len() == 4 {
+            if ids.len() == 6 {
                 stop.cancel();
             }
             Ok::<(), String>(())
         });
-        assert_eq!(run.until(&stop).await.succeeded, 4);
+        assert_eq!(run.until(&stop).await.succeeded, 6);
         assert_eq!(reports.counts().await.unwrap().jobs(), 0);
-        let expected = ["00:10", "00:20", "00:50", "01:00"];
+        let expected = ["00:10", "00:20", "00:30", "00:40", "00:50", "01:00"];
         let expected = expected.map(|time| format!("often 2025-01-01T{time}:00Z"));
         assert_eq!(*ids.lock().unwrap(), expected);
     });

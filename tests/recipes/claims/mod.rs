@@ -8,6 +8,7 @@ mod failover;
 mod http;
 mod jobs;
 mod limits;
+mod missed_runs;
 mod pipelines;
 mod priorities;
 mod redis;

@@ -12,7 +12,7 @@ use mtaio::{Runtime, RuntimeExt, Task};
 use mtaio_jobs::store::JobStore;
 use mtaio_jobs::{
     FileStore, Job, JobQueue, JobQueueBuilder, JobState, MemoryDisk, MemoryStore, Overlap,
-    Priority, RunReport,
+    Priority, RunReport, Schedule,
 };
 use mtaio_redis::RedisNode;
 use mtaio_redis::jobs::RedisJobs;
@@ -118,27 +118,52 @@ fn warnings(scenario: impl AsyncFnOnce(&Sim, World) -> Result<()>) -> Result<Vec
     Ok(log.events().iter().filter_map(|event| Some(minutes(event.field("lead")?) as u64)).collect())
 }
 
-#[test]
-fn a_fast_host_starts_the_run_of_the_fleet_early_and_is_warned() -> Result<()> {
-    let warned = warnings(async |rt, world| {
-        let right = reports().build(&world.host.rt, RedisJobs::new(&world.node))?;
-        let _right = right.schedule("0 3 * * *", "nightly", |_| 0).start()?;
-        rt.sleep(2 * MINUTE).await;
+fn nightly(queue: &JobQueue<u32>) -> Result<Schedule> {
+    Ok(queue.schedule("0 3 * * *", "nightly", |_| 0).overlap(Overlap::Queue).start()?)
+}
 
-        world.host_clock.set_ahead(150 * MINUTE);
-        let _fast = world.queue(reports())?.schedule("0 3 * * *", "nightly", |_| 0).start()?;
-        rt.sleep(30 * MINUTE).await;
-        let run = right.status("nightly 2025-01-01T03:00:00Z").await?;
-        assert_eq!(run.state, JobState::Waiting, "it should be pushed at 00:30");
+#[test]
+fn a_fast_host_starts_no_run_early_and_is_warned() -> Result<()> {
+    for is_fast_at_startup in [true, false] {
+        let warned = warnings(async |rt, world| {
+            let queue = world.queue(reports())?;
+            world.host_clock.set_ahead(if is_fast_at_startup { 8 * HOUR } else { Duration::ZERO });
+            let _fast = nightly(&queue)?;
+            rt.sleep(MINUTE).await;
+            world.host_clock.set_ahead(8 * HOUR);
+
+            rt.sleep(179 * MINUTE - SECOND).await;
+            assert_eq!(queue.counts().await?.jobs(), 0);
+            rt.sleep(2 * SECOND).await;
+            let run = queue.status("nightly 2025-01-01T03:00:00Z").await?;
+            assert_eq!(run.state, JobState::Waiting, "it should be pushed at 03:00");
+            Ok(())
+        })?;
+        assert_eq!(warned, [480; 3], "expected a warning for each hour");
+    }
+    Ok(())
+}
+
+/// Both wall clocks step, as when the monotonic clock stops while a machine sleeps.
+#[test]
+fn a_host_that_has_slept_is_not_taken_for_a_fast_one() -> Result<()> {
+    let warned = warnings(async |rt, world| {
+        let queue = world.queue(reports())?;
+        let _nightly = nightly(&queue)?;
+        rt.sleep(SECOND).await;
+        world.host_clock.set_ahead(8 * HOUR);
+        world.server_clock.set_ahead(8 * HOUR);
+        rt.sleep(11 * SECOND).await;
+        assert_eq!(queue.counts().await?.jobs(), 1);
         Ok(())
     })?;
-    assert_eq!(warned, [150]);
+    assert_eq!(warned, [0; 0]);
     Ok(())
 }
 
 #[test]
-fn a_clock_that_goes_wrong_later_is_reported_hourly_unless_runs_queue_up() -> Result<()> {
-    for (overlap, expected) in [(Overlap::Skip, 2), (Overlap::Replace, 2), (Overlap::Queue, 0)] {
+fn a_clock_that_goes_wrong_later_is_reported_hourly() -> Result<()> {
+    for overlap in [Overlap::Skip, Overlap::Replace, Overlap::Queue] {
         let warned = warnings(async |rt, world| {
             let schedule = world.queue(reports())?.schedule("*/10 * * * *", "often", |_| 0);
             let _schedule = schedule.overlap(overlap).start()?;
@@ -147,7 +172,7 @@ fn a_clock_that_goes_wrong_later_is_reported_hourly_unless_runs_queue_up() -> Re
             rt.sleep(90 * MINUTE).await;
             Ok(())
         })?;
-        assert_eq!(warned, vec![5; expected], "{overlap:?}");
+        assert_eq!(warned, [5; 2], "{overlap:?}");
     }
     Ok(())
 }
@@ -173,7 +198,7 @@ fn a_small_difference_or_a_slow_clock_is_not_reported() -> Result<()> {
 #[test]
 fn a_stall_at_any_point_is_not_reported_as_a_wrong_clock() -> Result<()> {
     // A round trip takes 2 ms, so these are all calls of the registration and of the first run.
-    for stall_at in (0..20).chain(60_000..60_012) {
+    for stall_at in (0..20).chain(60_000..60_020) {
         let warned = warnings(async |rt, world| {
             // With this timeout, a reply still counts after the stall.
             let node = RedisNode::builder("redis://redis".parse()?).timeout(HOUR);

@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use mtaio::Runtime;
-use mtaio_jobs::Job;
+use mtaio_jobs::{Job, Overlap};
 
 use super::app::{App, Attempt, Format, Value};
 use super::fleet::{Fleet, Process, Release, SECOND, STAGES, Sweep, service};
@@ -34,7 +34,7 @@ impl Nightly {
             let queue = app.start_workers(process, "reports", &Format::with_field())?;
 
             let schedule = queue.schedule(self.expression, self.name, |due| Some(day_of(due)));
-            let mut schedule = schedule.until(&process.stop);
+            let mut schedule = schedule.overlap(Overlap::Queue).until(&process.stop);
             if let Some(late) = self.skip_after {
                 schedule = schedule.skip_after(late);
             }

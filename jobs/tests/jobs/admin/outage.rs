@@ -2,7 +2,7 @@
 
 use mtaio::time::Backoff;
 use mtaio_jobs::admin::Admin;
-use mtaio_jobs::{GiveUp, Job, JobQueue, JobState, MemoryStore, Schedule};
+use mtaio_jobs::{GiveUp, Job, JobQueue, JobState, MemoryStore, Overlap, Schedule};
 use mtaio_smol::Smol;
 use mtaio_test::browser::Browser;
 use smol::block_on;
@@ -52,7 +52,7 @@ async fn open_shop() -> Shop {
     let quiet = (1..=31).map(|number| queue(&rt, &format!("kind-{number}")));
     let admin = quiet.fold(Admin::builder(), |admin, queue| admin.queue(&queue));
     let admin = admin.queue(&webhooks).queue(&mails).allow_actions().build().unwrap();
-    Shop { admin, mails, webhooks, _digest: digest.start().unwrap() }
+    Shop { admin, mails, webhooks, _digest: digest.overlap(Overlap::Skip).start().unwrap() }
 }
 
 pub(super) fn an_outage_is_repaired(browser: &mut Browser) {

@@ -242,7 +242,11 @@ fn matches(expression: &'static str) -> Vec<(u64, u64)> {
     Sim::run(0, |rt| async move {
         let clock = WallClock::wrap(&rt, day(0, 0) - SECOND);
         let queue: JobQueue<String> = builder("tests").build(&clock, MemoryStore::new()).unwrap();
-        let schedule = queue.schedule(expression, "s", |_| String::new()).start().unwrap();
+        let schedule = queue
+            .schedule(expression, "s", |_| String::new())
+            .overlap(Overlap::Queue)
+            .start()
+            .unwrap();
         let mut times = Vec::new();
         while let Some(next) = schedule.next().filter(|next| *next < day(365, 0)) {
             let seconds = next.duration_since(day(0, 0)).unwrap().as_secs();
@@ -282,7 +286,8 @@ fn an_expression_may_name_its_time_zone() {
     }
     Sim::run(0, |rt| async move {
         let queue: JobQueue<String> = builder("tests").build(&rt, MemoryStore::new()).unwrap();
-        let schedule = |expression| queue.schedule(expression, "s", |_| String::new());
+        let schedule =
+            |expression| queue.schedule(expression, "s", |_| String::new()).overlap(Overlap::Queue);
         let error = schedule("CRON_TZ=Asia/Tokyo @daily").time_zone("UTC").start().unwrap_err();
         let message = "invalid `time_zone`: UTC, expected the time zone that the expression names";
         assert_eq!(error.to_string(), message);

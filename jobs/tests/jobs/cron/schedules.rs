@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use mtaio::CancellationToken;
 use mtaio::supervisor::Supervisor;
-use mtaio_jobs::{Job, JobQueue, MemoryStore, Schedule, ScheduleBuilder};
+use mtaio_jobs::{Job, JobQueue, MemoryStore, Overlap, Schedule, ScheduleBuilder};
 use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_sim::net::Net;
 use mtaio_sim::{Explore, Faults, Sim};
@@ -23,7 +23,7 @@ fn queue<R: Runtime>(rt: &R, store: &MemoryStore) -> JobQueue<String> {
 }
 
 fn schedule(queue: &JobQueue<String>, expression: &str, name: &str) -> ScheduleBuilder<String> {
-    queue.schedule(expression, name, |_time| String::new())
+    queue.schedule(expression, name, |_time| String::new()).overlap(Overlap::Queue)
 }
 
 /// Runs jobs for a while, and returns their ids without `name`, the year and the seconds.
@@ -52,7 +52,7 @@ async fn a_job_runs_in_time<R: Runtime>(rt: R) {
         let clock = WallClock::wrap(&rt, day(0, 3_599) + Duration::from_millis(900));
         let queue: JobQueue<String> = builder("tests").build(&clock, store).unwrap();
         let hourly = queue.schedule("0 * * * *", "hourly", |time| format!("{time:?}"));
-        let hourly = hourly.start().unwrap();
+        let hourly = hourly.overlap(Overlap::Queue).start().unwrap();
         assert_eq!(hourly.next(), Some(day(0, 3_600)));
         run_calls(&queue, 1, 1, async |job| {
             assert_eq!((job.id(), job.key()), ("hourly 2025-01-01T01:00:00Z", Some("hourly")));
@@ -104,8 +104,8 @@ fn one_of_five_instances_runs_each_job() {
         let mut once = jobs.clone();
         once.dedup();
         assert_eq!(once, jobs, "a job ran twice");
-        // While no instance runs, only the last job is missed.
-        assert!(jobs.len() >= 10 && jobs.len() <= 19, "{jobs:?}");
+        // The clock's jumps can add or take away a run at either end.
+        assert!((17..=19).contains(&jobs.len()), "{jobs:?}");
     });
 }
 
@@ -127,13 +127,13 @@ fn no_job_is_missing_while_an_instance_runs() {
 }
 
 #[test]
-fn runs_missed_in_an_outage_run_once_or_are_skipped() {
+fn under_skip_the_latest_missed_run_is_pushed_unless_it_is_too_late() {
     Sim::run(0, |rt| async move {
         for (skip_after, expected) in [(None, vec!["01-01T01:40"]), (Some(MINUTE), vec![])] {
             let clock = WallClock::wrap(&rt, day(0, 60));
             let queue = queue(&clock, &MemoryStore::new());
             let start = || {
-                let often = schedule(&queue, "*/10 * * * *", "often");
+                let often = schedule(&queue, "*/10 * * * *", "often").overlap(Overlap::Skip);
                 match skip_after {
                     Some(late) => often.skip_after(late).start().unwrap(),
                     None => often.start().unwrap(),
@@ -326,7 +326,12 @@ fn runs_match_the_predicted_times() {
                     notes.add(format!("{expression} {time:?}"));
                     String::new()
                 };
-                queue.schedule(expression, expression, make).time_zone(zone).start().unwrap()
+                queue
+                    .schedule(expression, expression, make)
+                    .overlap(Overlap::Queue)
+                    .time_zone(zone)
+                    .start()
+                    .unwrap()
             });
             rt.sleep(48 * MINUTE - Duration::from_secs(1)).await;
             let mut ran = notes.all();
@@ -365,7 +370,7 @@ fn a_schedule_ends_with_its_handle_or_its_supervisor() {
         tasks.try_spawn_once("often", supervised.unwrap());
         rt.sleep(MINUTE / 3).await;
         let jobs = queue.counts().await.unwrap().jobs();
-        assert_eq!(jobs, 2, "the missed runs should be merged into one");
+        assert_eq!(jobs, 6, "the missed runs should be pushed");
         let report = tasks.shutdown(MINUTE).report().await;
         assert_eq!(report.cut_off, [], "the schedule should stop immediately");
         rt.sleep(5 * MINUTE).await;
@@ -393,7 +398,8 @@ fn a_panic_ends_no_schedule() {
             assert!(calls > 2, "planted");
             String::new()
         };
-        let _often = queue.schedule("*/10 * * * *", "often", make).start().unwrap();
+        let _often =
+            queue.schedule("*/10 * * * *", "often", make).overlap(Overlap::Queue).start().unwrap();
         assert_eq!(ran(&rt, &queue, "often", 11 * MINUTE).await, ["01-01T00:10"]);
         assert_eq!(queue.stats().schedule_errors, 2);
     });

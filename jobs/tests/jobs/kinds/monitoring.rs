@@ -8,7 +8,7 @@ use http::Request;
 use mtaio::monitor::{Page, Registry};
 use mtaio_jobs::admin::Admin;
 use mtaio_jobs::store::{QueueInfo, StoreError, StoreFuture};
-use mtaio_jobs::{Jobs, MemoryStore};
+use mtaio_jobs::{Jobs, MemoryStore, Overlap};
 use mtaio_runtime::RuntimeExt;
 use mtaio_sim::Sim;
 use mtaio_test::log::set_subscriber;
@@ -111,7 +111,11 @@ fn the_jobs_of_a_renamed_kind_are_reported() {
     Sim::run(0, async |sim| {
         for store in stores() {
             let before = eight_kinds(&sim, store.clone()).build().unwrap();
-            let _schedule = before.schedule("@yearly", |_| K::<3>(work(0))).unwrap().start();
+            let _schedule = before
+                .schedule("@yearly", |_| K::<3>(work(0)))
+                .unwrap()
+                .overlap(Overlap::Skip)
+                .start();
             push(&before, 1, work(0), 1).await;
             push(&before, 2, work(0), 1).await;
             let after = Jobs::builder(&sim, store).register(handle::<0>).declare::<K<2>>();

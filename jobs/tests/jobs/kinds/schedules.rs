@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use mtaio::{CancellationToken, ConfigError};
-use mtaio_jobs::{JobKind, Jobs, MemoryStore, Priority, Push, ScheduleBuilder, testing};
+use mtaio_jobs::{JobKind, Jobs, MemoryStore, Overlap, Priority, Push, ScheduleBuilder, testing};
 use mtaio_runtime::RuntimeExt;
 use mtaio_sim::Sim;
 use serde::{Deserialize, Serialize};
@@ -29,7 +29,9 @@ fn runs_are_prepared_and_get_the_options_of_their_schedule() {
         let (clock, store) = (WallClock::wrap(&sim, day(0, 1)), MemoryStore::new());
         let instance = || Jobs::<()>::builder(&clock, store.clone()).declare::<Report>().build();
         let (first, second) = (instance().unwrap(), instance().unwrap());
-        let schedule = |jobs: &Jobs| jobs.schedule("*/10 * * * * *", |_| Report).unwrap();
+        let schedule = |jobs: &Jobs| {
+            jobs.schedule("*/10 * * * * *", |_| Report).unwrap().overlap(Overlap::Queue)
+        };
         let urgent = schedule(&first).name("urgent").group("ops").priority(Priority::High);
         let _schedules = [schedule(&first), schedule(&second), urgent.timeout(secs(7))]
             .map(|schedule| schedule.start().unwrap());
@@ -52,13 +54,36 @@ fn runs_are_prepared_and_get_the_options_of_their_schedule() {
 }
 
 #[test]
+fn a_push_or_a_schedule_on_the_queue_of_a_kind_is_prepared() {
+    Sim::run(0, async |sim| {
+        let jobs =
+            Jobs::<()>::builder(&sim, MemoryStore::new()).declare::<Report>().build().unwrap();
+        let queue = jobs.queue::<Report>().unwrap().clone();
+        jobs.push(&Report).await.unwrap();
+        queue.push(&Report).await.unwrap();
+        queue.push_all([queue.push(&Report)]).await.unwrap();
+        queue.push(&Report).id("own").await.unwrap();
+        let schedule = queue.schedule("* * * * *", "s", |_| Report).overlap(Overlap::Queue);
+        let _schedule = schedule.start().unwrap();
+        sim.sleep(secs(61)).await;
+
+        let jobs = testing::pushed(&queue).await.unwrap();
+        let mut ids = Vec::from_iter(jobs.iter().map(|job| job.status.id.as_str()));
+        ids.sort_unstable();
+        assert_eq!(ids, ["latest", "own", "s 2025-01-01T00:01:00Z"]);
+        assert!(jobs.iter().all(|job| job.status.group.as_deref() == Some("prepared")));
+    });
+}
+
+#[test]
 fn a_pool_runs_its_schedules_until_its_shutdown_begins() {
     Sim::run(0, async |sim| {
         let clock = WallClock::wrap(&sim, day(0, 1));
         let jobs = eight_kinds(&clock, MemoryStore::new()).build().unwrap();
         let (app, stop) = (App::new(&clock), CancellationToken::new());
         push(&jobs, 1, work(100), 1).await;
-        let schedule = jobs.schedule("*/10 * * * * *", |_| K::<0>(work(0))).unwrap();
+        let schedule =
+            jobs.schedule("*/10 * * * * *", |_| K::<0>(work(0))).unwrap().overlap(Overlap::Queue);
         let workers = jobs.workers(2, app.clone()).schedule(schedule).until(&stop);
         let workers = sim.spawn(workers.into_future());
         sim.sleep(secs(25)).await;
@@ -75,7 +100,12 @@ fn a_run_that_becomes_due_during_a_slow_push_is_not_lost() {
         let clock = WallClock::wrap(&sim, day(0, 0));
         let store = MemoryStore::with_sync_time(Duration::from_millis(1_400));
         let jobs = Jobs::<()>::builder(&clock, store).declare::<Report>().build().unwrap();
-        let _schedule = jobs.schedule("30-32 * * * * *", |_| Report).unwrap().start().unwrap();
+        let _schedule = jobs
+            .schedule("30-32 * * * * *", |_| Report)
+            .unwrap()
+            .overlap(Overlap::Queue)
+            .start()
+            .unwrap();
         sim.sleep(secs(20 * 60)).await;
         assert_eq!(jobs.queue::<Report>().unwrap().counts().await.unwrap().jobs(), 20 * 3);
     });
@@ -86,7 +116,8 @@ fn first_match(expression: &str) -> Result<Duration, ConfigError> {
     Sim::run(0, async |sim| {
         let clock = WallClock::wrap(&sim, day(0, 0));
         let jobs = Jobs::<()>::builder(&clock, MemoryStore::new()).declare::<Report>().build()?;
-        let next = jobs.schedule(expression, |_| Report)?.start()?.next().unwrap();
+        let next =
+            jobs.schedule(expression, |_| Report)?.overlap(Overlap::Queue).start()?.next().unwrap();
         Ok(next.duration_since(day(0, 0)).unwrap())
     })
 }
@@ -134,7 +165,8 @@ fn six_fields_that_could_mean_two_things_are_rejected() {
 fn invalid_options_are_rejected_before_the_first_run() {
     Sim::run(0, async |sim| {
         let jobs = eight_kinds(&sim, MemoryStore::new()).build().unwrap();
-        let schedule = || jobs.schedule("@daily", |_| K::<0>(work(0))).unwrap();
+        let schedule =
+            || jobs.schedule("@daily", |_| K::<0>(work(0))).unwrap().overlap(Overlap::Queue);
         let error = |schedule: ScheduleBuilder<_>| schedule.start().unwrap_err().to_string();
         assert!(error(schedule().group("")).starts_with("invalid `group`"));
         assert!(error(schedule().timeout(secs(0))).starts_with("invalid `timeout`: 0"));

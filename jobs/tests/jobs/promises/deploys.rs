@@ -175,7 +175,10 @@ impl Service {
     }
 
     /// Returns `None` if this seed has no schedule.
-    fn configure_schedule(&self, schedule: ScheduleBuilder<Task>) -> Option<ScheduleBuilder<Task>> {
+    fn configure_schedule(
+        &self,
+        schedule: ScheduleBuilder<Task, ()>,
+    ) -> Option<ScheduleBuilder<Task>> {
         Some(schedule.overlap(self.app.settings().schedule?).until(&self.schedules))
     }
 

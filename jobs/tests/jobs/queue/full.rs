@@ -1,7 +1,7 @@
 //! A queue that has reached its limit of ids or results evicts what is closest to expiry.
 
 use anyhow::Result;
-use mtaio_jobs::{JobExt, JobQueue, JobQueueBuilder, JobState, MemoryStore, RunReport};
+use mtaio_jobs::{JobExt, JobQueue, JobQueueBuilder, JobState, MemoryStore, Overlap, RunReport};
 use mtaio_runtime::{RuntimeExt, Task};
 use mtaio_sim::Sim;
 use mtaio_test::log::{Recorder, set_subscriber};
@@ -71,7 +71,8 @@ fn a_result_that_a_schedule_leaves_no_room_for_names_the_limit_and_remedies_that
     Sim::run(0, async |sim| {
         let store = MemoryStore::new();
         let full = Served::new(&sim, &store, keeping_results("reports", 28))?;
-        let schedule = full.queue.schedule("0 * * * *", "hourly", |_| 0).start()?;
+        let schedule =
+            full.queue.schedule("0 * * * *", "hourly", |_| 0).overlap(Overlap::Skip).start()?;
         sim.sleep(secs(30 * HOUR + 60)).await;
 
         let limit = "the result was evicted because the queue has reached `max_result_bytes`";
@@ -83,7 +84,8 @@ fn a_result_that_a_schedule_leaves_no_room_for_names_the_limit_and_remedies_that
         // A run is kept for 49 hours, so this limit is never reached.
         drop((schedule, full));
         let raised = Served::new(&sim, &store, keeping_results("reports", 60))?;
-        let _schedule = raised.queue.schedule("0 * * * *", "hourly", |_| 0).start()?;
+        let _schedule =
+            raised.queue.schedule("0 * * * *", "hourly", |_| 0).overlap(Overlap::Skip).start()?;
         raised.call(None).await?;
         sim.sleep(secs(36 * HOUR)).await;
         raised.call(None).await

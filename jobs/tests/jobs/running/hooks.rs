@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use mtaio_jobs::{
-    GiveUp, Job, JobExt, JobKind, JobState, Jobs, JobsBuilder, MemoryStore, PendingAttempt,
+    GiveUp, Job, JobExt, JobKind, JobState, Jobs, JobsBuilder, MemoryStore, Overlap, PendingAttempt,
 };
 use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
@@ -114,7 +114,7 @@ fn push_hooks_run_in_order_for_schedules_and_respect_the_limits() {
         assert!(full.await.unwrap_err().to_string().starts_with("invalid `headers`"));
 
         let schedule = app.jobs.schedule("* * * * *", |_| Task::Succeeds).unwrap();
-        let _schedule = schedule.start().unwrap();
+        let _schedule = schedule.overlap(Overlap::Queue).start().unwrap();
         sim.sleep(secs(61)).await;
         app.jobs.workers(1, app.clone()).until_idle().await.into_result().unwrap();
         assert_eq!(app.notes.all(), ["cron task"]);

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use anyhow::Result;
-use mtaio_jobs::{Job, JobKind, JobQueue, Jobs, MemoryStore, Push};
+use mtaio_jobs::{Job, JobKind, JobQueue, Jobs, MemoryStore, Overlap, Push};
 use mtaio_runtime::RuntimeExt;
 use mtaio_sim::Sim;
 use mtaio_test::log::{Recorder, set_subscriber};
@@ -35,9 +35,9 @@ impl JobKind for Mail {
     const NAME: &str = "mail";
 }
 
-/// `prepare` may have side effects, or read a task-local that only some callers set.
+/// `prepare` may have side effects.
 #[test]
-fn a_push_on_a_kinds_queue_never_calls_prepare() {
+fn each_push_calls_prepare_once() {
     static CALLS: AtomicU32 = AtomicU32::new(0);
 
     #[derive(Serialize, Deserialize)]
@@ -54,12 +54,16 @@ fn a_push_on_a_kinds_queue_never_calls_prepare() {
     assert_warns(&[], async |sim| {
         let jobs: Jobs = Jobs::builder(&sim, MemoryStore::new()).declare::<Sharded>().build()?;
         jobs.queue()?.push(&Sharded).await?;
-        let _schedule = jobs.queue()?.schedule("* * * * *", "s", |_| Sharded).start()?;
+        let _schedule = jobs
+            .queue()?
+            .schedule("* * * * *", "s", |_| Sharded)
+            .overlap(Overlap::Queue)
+            .start()?;
         sim.sleep(secs(61)).await;
-        assert_eq!(CALLS.load(Ordering::Relaxed), 0);
+        assert_eq!(CALLS.load(Ordering::Relaxed), 2);
 
         jobs.push(&Sharded).await?;
-        assert_eq!(CALLS.load(Ordering::Relaxed), 1);
+        assert_eq!(CALLS.load(Ordering::Relaxed), 3);
         Ok(())
     });
 }
@@ -127,7 +131,7 @@ fn an_orphaned_queue_with_parentheses_is_not_taken_for_an_internal_one() {
         JobQueue::builder("mail (eu)").build(&sim, store.clone())?.push(&0).await?;
         let jobs =
             Jobs::builder(&sim, store).register(async |_: Job<Mail>, ()| anyhow::Ok(())).build()?;
-        let schedule = jobs.schedule("* * * * *", |_| Mail::Plain)?;
+        let schedule = jobs.schedule("* * * * *", |_| Mail::Plain)?.overlap(Overlap::Queue);
         let _workers = sim.spawn(jobs.workers(1, ()).schedule(schedule).into_future());
         sim.sleep(secs(130)).await;
         Ok(())
@@ -141,7 +145,7 @@ fn an_orphaned_queue_is_found_behind_the_queues_of_removed_schedules() {
         let jobs = Jobs::builder(&sim, store.clone());
         let jobs = jobs.register(async |_: Job<Mail>, ()| anyhow::Ok(())).build()?;
         for tenant in 0..1_001 {
-            let schedule = jobs.schedule("@yearly", |_| Mail::Plain)?;
+            let schedule = jobs.schedule("@yearly", |_| Mail::Plain)?.overlap(Overlap::Queue);
             let _schedule = schedule.name(format!("tenant {tenant}")).start()?;
             sim.sleep(secs(1)).await;
         }
@@ -167,8 +171,16 @@ fn a_step_that_is_larger_than_its_field_is_explained_and_keeps_its_meaning() {
     for (expression, plain, meaning) in cases {
         assert_warns(&[&format!("meaning={meaning:?}")], async |sim| {
             let jobs: Jobs = Jobs::builder(&sim, MemoryStore::new()).declare::<Mail>().build()?;
-            let odd = jobs.queue()?.schedule(expression, "odd", |_| Mail::Plain).start()?;
-            let plain = jobs.queue()?.schedule(plain, "plain", |_| Mail::Plain).start()?;
+            let odd = jobs
+                .queue()?
+                .schedule(expression, "odd", |_| Mail::Plain)
+                .overlap(Overlap::Queue)
+                .start()?;
+            let plain = jobs
+                .queue()?
+                .schedule(plain, "plain", |_| Mail::Plain)
+                .overlap(Overlap::Queue)
+                .start()?;
             assert_eq!(odd.next(), plain.next(), "{expression}");
             Ok(())
         });
@@ -180,7 +192,11 @@ fn a_step_that_fits_its_field_logs_nothing() {
     assert_warns(&[], async |sim| {
         let jobs: Jobs = Jobs::builder(&sim, MemoryStore::new()).declare::<Mail>().build()?;
         for expression in ["*/60 */24 */31 */12 *", "*/45 * * * * *", "30 1-22/3 * * *", "@daily"] {
-            let _schedule = jobs.queue()?.schedule(expression, "s", |_| Mail::Plain).start()?;
+            let _schedule = jobs
+                .queue()?
+                .schedule(expression, "s", |_| Mail::Plain)
+                .overlap(Overlap::Queue)
+                .start()?;
         }
         Ok(())
     });

@@ -29,6 +29,7 @@ mod recipes;
 mod replacements;
 mod replication;
 mod rows_read;
+mod schedules;
 mod shortcuts;
 mod simulated;
 mod sql;

@@ -2,7 +2,7 @@
 
 use mtaio::GiveUp;
 use mtaio::time::Backoff;
-use mtaio_jobs::{Job, JobExt, JobQueue, JobState, Priority};
+use mtaio_jobs::{Job, JobExt, JobQueue, JobState, Overlap, Priority};
 
 use super::{Setup, builder, ms, run_all, until};
 
@@ -153,7 +153,7 @@ async fn the_view_says_why_a_job_is_delayed_and_when_it_died() -> anyhow::Result
 async fn the_view_hides_the_state_of_schedules() -> anyhow::Result<()> {
     let setup = Setup::new();
     let queue = setup.queue();
-    let _schedule = queue.schedule("0 0 1 1 *", "yearly", |_| 1).start()?;
+    let _schedule = queue.schedule("0 0 1 1 *", "yearly", |_| 1).overlap(Overlap::Skip).start()?;
     until(&setup.rt, "the schedule is registered", async || setup.rows("job") == 1).await;
     // The marker that `Overlap::Skip` keeps for a run.
     setup.push_raw("jobs (runs of yearly)", "yearly 2027-01-01T00:00:00Z", 100);

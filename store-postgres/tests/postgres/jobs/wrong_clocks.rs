@@ -8,7 +8,7 @@ use anyhow::Result;
 use mtaio::cache::DistributedCache;
 use mtaio::limit::Rate;
 use mtaio::{CancellationToken, RuntimeExt};
-use mtaio_jobs::Job;
+use mtaio_jobs::{Job, Overlap};
 use mtaio_postgres::PostgresNode;
 use mtaio_test::log::{Recorder, set_subscriber};
 
@@ -17,7 +17,7 @@ use super::{PATIENCE, Setup, builder, ms, run_all, until};
 const DAY: i64 = 24 * 60 * 60;
 
 /// Replaces the function through which the schema reads the server's clock.
-fn set_clock_ahead(setup: &Setup<'_>, seconds: i64) {
+pub(super) fn set_clock_ahead(setup: &Setup<'_>, seconds: i64) {
     setup.sql(&format!(
         "create or replace function mtaio.now_micros() returns bigint language sql as
          $$ select ((date_part('epoch', clock_timestamp()) + {seconds}) * 1e6)::bigint $$"
@@ -109,7 +109,8 @@ async fn a_schedule_warns_if_its_clock_is_ahead_of_the_servers() -> Result<()> {
     let setup = Setup::new();
     set_clock_ahead(&setup, -DAY);
 
-    let _nightly = setup.queue().schedule("0 3 * * *", "nightly", |_| 0).start()?;
+    let _nightly =
+        setup.queue().schedule("0 3 * * *", "nightly", |_| 0).overlap(Overlap::Skip).start()?;
     let has_warned = async || log.events().iter().any(|event| event.field("lead").is_some());
     until(&setup.rt, "it has warned", has_warned).await;
     Ok(())

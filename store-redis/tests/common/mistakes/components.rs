@@ -14,7 +14,7 @@ use mtaio::limit::Rate;
 use mtaio::pipeline::pipeline;
 use mtaio::{CancellationToken, DynRuntime, RuntimeExt};
 use mtaio_http::server::IdempotencyLayer;
-use mtaio_jobs::{Job, JobQueue};
+use mtaio_jobs::{Job, JobQueue, Overlap};
 use mtaio_redis::RedisNode;
 use mtaio_redis::jobs::RedisJobs;
 use mtaio_redis::limit::{SharedConcurrencyLimiter, SharedRateLimiter};
@@ -178,7 +178,10 @@ pub(super) async fn work<T: Value>(client: &Client, node: &RedisNode, name: &str
 /// Runs a schedule until it has pushed a job.
 pub(super) async fn push_every_second(client: &Client, job: Order) -> Result<()> {
     let queue = queue::<Order>(&client.rt, &client.node, "reports")?;
-    let _schedule = queue.schedule("* * * * * *", "often", move |_| job.clone()).start()?;
+    let _schedule = queue
+        .schedule("* * * * * *", "often", move |_| job.clone())
+        .overlap(Overlap::Queue)
+        .start()?;
 
     // Returning this call's error would hide a silent schedule.
     while !queue.counts().await.is_ok_and(|counts| counts.jobs() > 0) {
