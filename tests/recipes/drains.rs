@@ -9,7 +9,7 @@ use crate::pages::{Page, ROOT};
 const MAX_DRAIN: Duration = Duration::from_secs(9);
 
 /// This program waits for replies of several minutes, so its page must say how to get that much time.
-const LONG_DRAIN: &str = "docs/http/streaming.md#deploying-without-cutting-off-replies";
+const LONG_DRAIN: &str = "examples/recipes/streaming_drain.rs";
 
 /// The methods whose last argument limits a drain.
 const METHODS: [&str; 4] = [".drain(", ".drain_within(", ".run_until(", ".shutdown("];

@@ -15,3 +15,21 @@ macro_rules! program {
         mod $name {}
     };
 }
+
+program!(http_failover);
+program!(http_host_limits);
+program!(http_webhooks);
+program!(http_idempotency, "no_run");
+program!(http_monitoring);
+program!(call_graph_service, "no_run");
+program!(call_graph_database);
+program!(call_graph_gateway);
+program!(streaming_gateway);
+program!(streaming_two_lists);
+program!(streaming_drain, "no_run");
+program!(hyper_client);
+program!(hyper_drain);
+program!(hyper_flush);
+program!(hyper_connect_proxy);
+program!(tutorial_prices, "no_run");
+program!(tutorial_smol);

@@ -2,7 +2,6 @@
 
 use super::graph::{Fault, Graph};
 use super::run::Outcome;
-use crate::pages::Page;
 use crate::support::SECOND;
 
 pub(super) struct Accepted {
@@ -11,8 +10,6 @@ pub(super) struct Accepted {
     pub(super) applies_to: fn(&Graph, &Outcome) -> bool,
     /// How many of the sweep's graphs may do badly for this cause.
     pub(super) max_graphs: usize,
-    /// The sentence of "Services that call services" that warns of it.
-    warning: &'static str,
 }
 
 pub(super) const ACCEPTED: [Accepted; 2] = [
@@ -26,7 +23,6 @@ pub(super) const ACCEPTED: [Accepted; 2] = [
             graph.hops[hop].instances == 2 && busy_cores > 1.0 && !outcome.afterwards.is_poor()
         },
         max_graphs: 2,
-        warning: "If one of two busy instances fails, the other one is overloaded.",
     },
     Accepted {
         cause: "a fan-out of slow calls cancels the probes of the database's breaker",
@@ -34,14 +30,5 @@ pub(super) const ACCEPTED: [Accepted; 2] = [
             graph.fan_out > 1 && graph.query_time >= SECOND && !outcome.unrelated.is_poor()
         },
         max_graphs: 3,
-        warning: "A fan-out with `try_join_all` can keep a database's breaker from closing.",
     },
 ];
-
-#[test]
-fn the_page_warns_of_each_accepted_case() {
-    let text = Page::read("docs/http/call_graphs.md").unwrap().text;
-    for Accepted { warning, .. } in ACCEPTED {
-        assert!(text.contains(warning), "expected {warning:?}");
-    }
-}

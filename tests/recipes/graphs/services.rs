@@ -21,14 +21,14 @@ use super::graph::{Fault, Graph};
 use super::network::{Network, reqwest};
 use crate::support::SECOND;
 
-recipe!("docs/http/call_graphs.md#usage");
+recipe!("examples/recipes/call_graph_service.rs");
 
 mod last_hop {
     use mtaio_sim::net::Host;
 
     use crate::graphs::backend::Database;
 
-    recipe!("docs/http/call_graphs.md#the-last-hop");
+    recipe!("examples/recipes/call_graph_database.rs");
 
     pub(super) fn policy(host: &Host, limit: Duration) -> DynPolicy<anyhow::Error> {
         database_policy(host, limit).unwrap()
@@ -64,7 +64,7 @@ mod last_hop {
 }
 
 mod gateway {
-    recipe!("docs/http/call_graphs.md#the-gateway");
+    recipe!("examples/recipes/call_graph_gateway.rs");
 
     pub(super) fn wrap(
         rt: &impl Runtime,

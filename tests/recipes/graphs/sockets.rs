@@ -9,7 +9,7 @@ use tokio::net::TcpSocket;
 
 use crate::support::MINUTE;
 
-recipe!("docs/http/call_graphs.md#usage");
+recipe!("examples/recipes/call_graph_service.rs");
 
 /// Serves on a free port, and returns the URL.
 async fn serve(router: Router) -> anyhow::Result<String> {

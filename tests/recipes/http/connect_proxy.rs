@@ -11,7 +11,7 @@ use super::upstream::serve;
 use crate::jobs::simulated::{call, net, sim, simulate};
 use crate::support::{Fault, MINUTE, SECOND, Service};
 
-recipe!("docs/http/networking.md#a-connect-proxy");
+recipe!("examples/recipes/hyper_connect_proxy.rs");
 
 const PROXY: Service = Service("proxy");
 const STOCK: Service = Service("stock");

@@ -7,7 +7,7 @@ use crate::jobs::simulated::{sim, simulate, sleep};
 use crate::support::sweeps::assert_overload_ends_at_a_light_load;
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service};
 
-recipe!("docs/http/http.md#failover");
+recipe!("examples/recipes/http_failover.rs");
 
 const EU: Service = Service("https://eu.example/v1/users/1");
 const US: Service = Service("https://us.example/v1/users/1");

@@ -10,7 +10,7 @@ use mtaio_hyper::{Client, DrainTimeout};
 use crate::jobs::simulated::{call, net, sim, simulate, sleep};
 use crate::support::{Fault, SECOND, Service};
 
-recipe!("docs/http/networking.md#flushing-a-pipeline-at-shutdown");
+recipe!("examples/recipes/hyper_flush.rs");
 
 const DATABASE: Service = Service("database");
 const LOG: Service = Service("log");

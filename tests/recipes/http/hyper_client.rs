@@ -7,7 +7,7 @@ use crate::jobs::simulated::{net, simulate, sleep};
 use crate::support::sweeps::assert_overload_ends_at_a_light_load;
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service};
 
-recipe!("docs/http/networking.md#client");
+recipe!("examples/recipes/hyper_client.rs");
 
 const FIRST: Service = Service("stock-a");
 const SECOND_CHOICE: Service = Service("stock-b");

@@ -11,7 +11,7 @@ use mtaio_sim::net::Link;
 use crate::jobs::simulated::{call, net, sim, simulate, sleep};
 use crate::support::{Fault, SECOND, Service};
 
-recipe!("docs/http/networking.md#draining-behind-a-load-balancer");
+recipe!("examples/recipes/hyper_drain.rs");
 
 const DATABASE: Service = Service("database");
 

@@ -9,7 +9,7 @@ use crate::support::callers::hedged;
 use crate::support::sweeps::twice;
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/http/http.md#idempotency-keys", store);
+recipe!("examples/recipes/http_idempotency.rs", store);
 
 const DATABASE: Service = Service("database");
 

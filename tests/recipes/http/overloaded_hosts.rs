@@ -10,7 +10,7 @@ use mtaio_sim::Sim;
 use crate::support::SECOND;
 use crate::support::regions::simulate;
 
-recipe!("docs/http/http.md#failover/2");
+recipe!("examples/recipes/http_host_limits.rs");
 
 const URLS: [&str; 2] = ["https://eu.example", "https://us.example"];
 

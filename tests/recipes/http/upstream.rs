@@ -55,27 +55,16 @@ pub(super) mod reqwest {
     #[derive(Debug, thiserror::Error)]
     pub(crate) enum Error {
         /// It quotes the whole URL, as reqwest's does.
-        #[error("error sending request{}", for_url(.url.as_deref()))]
-        Connect { url: Option<String> },
+        #[error("error sending request for url ({url})")]
+        Connect { url: String },
         /// Requests and responses are real, and so are their errors.
         #[error(transparent)]
         Real(#[from] reqwest::Error),
     }
 
-    fn for_url(url: Option<&str>) -> String {
-        url.map_or_else(String::new, |url| format!(" for url ({url})"))
-    }
-
     impl Error {
         pub(crate) const fn is_connect(&self) -> bool {
             matches!(self, Self::Connect { .. })
-        }
-
-        pub(crate) fn without_url(error: impl Into<Self>) -> Self {
-            match error.into() {
-                Self::Connect { .. } => Self::Connect { url: None },
-                Self::Real(error) => Self::Real(error.without_url()),
-            }
         }
     }
 
@@ -122,7 +111,7 @@ pub(super) mod reqwest {
             let service = Service(request.url().to_string().leak());
             let host = Service(request.url().host_str().unwrap().to_owned().leak());
             let limit = self.connect_timeout;
-            let failed = Error::Connect { url: Some(request.url().to_string()) };
+            let failed = Error::Connect { url: request.url().to_string() };
             Box::pin(async move {
                 tokio::select! {
                     biased;

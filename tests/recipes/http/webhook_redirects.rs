@@ -10,7 +10,7 @@ use mtaio_test::canary::{CANARY, Search};
 use mtaio_tokio::Tokio;
 use tokio::net::TcpListener;
 
-recipe!("docs/http/http.md#webhooks");
+recipe!("examples/recipes/http_webhooks.rs");
 
 #[tokio::test(start_paused = true)]
 async fn a_redirect_is_not_a_delivery() {

@@ -13,7 +13,7 @@ use crate::jobs::simulated::{HOUR, sim, simulate, sleep, store};
 use crate::support::tenants::{self, Condition, Outcome, TENANTS, Traffic};
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service};
 
-recipe!("docs/http/http.md#webhooks");
+recipe!("examples/recipes/http_webhooks.rs");
 
 const BROKEN: Service = Service("https://hooks.example/broken");
 const HEALTHY: Service = Service("https://hooks.example/healthy");

@@ -17,14 +17,8 @@ use tonic_health::pb::health_server::HealthServer;
 use crate::grpc::Flaky;
 use crate::refusing;
 
-// The recipes' package can't include the page's text, because it doesn't depend on tonic.
-include!("grpc_retries.in");
-
-#[test]
-fn the_guide_shows_this_code() {
-    let page = include_str!("../../../../docs/http/http.md");
-    assert!(page.contains(include_str!("grpc_retries.in")));
-}
+// The recipes' package can't test this program, because it doesn't depend on tonic.
+include!("../../../recipes/http_grpc_retries.rs");
 
 async fn serve(rt: &Tokio, service: &Flaky) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -7,7 +7,7 @@ use mtaio_test::Census;
 
 use crate::support::Service;
 
-recipe!("docs/http/streaming.md#a-gateway", chat);
+recipe!("examples/recipes/streaming_gateway.rs", chat);
 
 pub(super) const STREAMS: usize = MAX_STREAMS as usize;
 pub(super) const QUOTA: usize = DAILY_TOKENS as usize;

@@ -13,7 +13,7 @@ use super::gateway::{Gateway, QUOTA};
 use crate::support::streams::{End, Reply};
 use crate::support::{MINUTE, SECOND};
 
-recipe!("docs/http/streaming.md#deploying-without-cutting-off-replies");
+recipe!("examples/recipes/streaming_drain.rs");
 
 /// Runs `client` beside the server, which shuts down once `signal` is cancelled.
 async fn with_server<T>(

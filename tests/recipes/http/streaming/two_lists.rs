@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use crate::support::streams::{End, Reply};
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/http/streaming.md#two-lists-for-the-same-servers");
+recipe!("examples/recipes/streaming_two_lists.rs");
 
 const A: Service = Service("a.example");
 const B: Service = Service("b.example");

@@ -1,3 +1,16 @@
+// Retries around a generated gRPC client, on tonic's `Channel` or on `mtaio-hyper`'s client. It
+// needs `http`, `mtaio-http`, `tonic` and `tower`.
+//
+// It retries only the calls that no server has processed, and those that the server asks for:
+//
+// - If connecting failed, or the breaker is open, the code is `UNAVAILABLE`, and the call is
+//   retried.
+// - If the server sent a pushback, which is a delay in `grpc-retry-pushback-ms`, the call is
+//   retried after that delay, unless it is negative.
+// - A call that timed out (`DEADLINE_EXCEEDED`), lost its connection (`UNKNOWN`) or got
+//   `UNAVAILABLE` without a pushback isn't retried, because it may have arrived. If your methods
+//   are idempotent, `verdict` can return `Verdict::Again` for the last of these.
+
 use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
