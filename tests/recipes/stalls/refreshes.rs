@@ -169,7 +169,7 @@ mod prices {
     use crate::stalls::outcomes;
     use crate::support::{MINUTE, tracing_subscriber};
 
-    recipe!("docs/start/getting_started.md#the-whole-program", fetch_price);
+    recipe!("examples/recipes/tutorial_prices.rs", fetch_price);
 
     async fn fetch_price(_item: String) -> anyhow::Result<Option<u32>> {
         call_origin().await.map(Some)

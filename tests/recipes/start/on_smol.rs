@@ -2,7 +2,7 @@
 
 use crate::support::{Fault, Service};
 
-recipe!("docs/start/getting_started.md#on-smol", fetch_price);
+recipe!("examples/recipes/tutorial_smol.rs", fetch_price);
 
 const SUPPLIER: Service = Service("supplier");
 

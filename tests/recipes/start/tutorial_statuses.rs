@@ -6,7 +6,7 @@ use mtaio_tokio::StrictTokio;
 use super::tutorial::{response, tokio};
 use crate::support::{Service, tracing_subscriber};
 
-recipe!("docs/start/getting_started.md#the-whole-program");
+recipe!("examples/recipes/tutorial_prices.rs");
 
 /// Is called for each name that gets a 400.
 const REJECTIONS: Service = Service("rejections");
