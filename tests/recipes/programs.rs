@@ -33,3 +33,7 @@ program!(hyper_flush);
 program!(hyper_connect_proxy);
 program!(tutorial_prices, "no_run");
 program!(tutorial_smol);
+program!(policy_stream);
+program!(policy_hedge);
+program!(policy_fallback);
+program!(policy_optional_parts);

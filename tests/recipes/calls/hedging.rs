@@ -4,7 +4,7 @@ use super::{ms, rt, timed};
 use crate::support::sweeps::assert_survives_callers;
 use crate::support::{Fault, SECOND, Service, finish};
 
-recipe!("docs/components/hedging.md#hedging", search);
+recipe!("examples/recipes/policy_hedge.rs", search);
 
 const INDEX: Service = Service("index");
 

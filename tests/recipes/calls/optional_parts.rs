@@ -4,7 +4,7 @@ use super::{ms, rt, timed};
 use crate::support::sweeps::assert_survives_callers;
 use crate::support::{Fault, SECOND, Service, finish};
 
-recipe!("docs/components/hedging.md#optional-parts-of-a-page-within-one-budget", fetch);
+recipe!("examples/recipes/policy_optional_parts.rs", fetch);
 
 const PRODUCT: Service = Service("product");
 const REVIEWS: Service = Service("reviews");

@@ -47,7 +47,7 @@ pub(super) const ACCEPTED: [Accepted; 4] = [
         applies_to: |plan| plan.has_hedge && matches!(plan.limit, Limit::Rate | Limit::SharedRate),
         max_seconds: Some(420),
         max_services: 3,
-        warning: ("docs/components/hedging.md", "hedges can keep a small service overloaded"),
+        warning: ("docs/components/policies.md", "hedges can keep a small service overloaded"),
     },
 ];
 
