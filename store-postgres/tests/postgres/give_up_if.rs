@@ -8,29 +8,7 @@ use sqlx::{Connection, PgConnection, Row};
 
 use crate::server::Server;
 
-fn is_permanent(error: &sqlx::Error) -> bool {
-    use sqlx::Error::*;
-
-    // SQLSTATE classes: too many rows, invalid data, a violated constraint, a bad query, an
-    // exceeded size limit, and `RAISE EXCEPTION`.
-    let classes = ["21", "22", "23", "42", "54", "P0"];
-    match error {
-        Database(error) => {
-            error.code().is_some_and(|code| classes.iter().any(|class| code.starts_with(class)))
-        }
-        RowNotFound | ColumnNotFound(_) | ColumnIndexOutOfBounds { .. } => true,
-        ColumnDecode { .. } | Decode(_) | Encode(_) | TypeNotFound { .. } => true,
-        _ => false,
-    }
-}
-
-#[test]
-fn the_guide_shows_the_tested_code() {
-    let guide = include_str!("../../../docs/components/retries.md");
-    let block = guide.split("```").find(|block| block.contains("&sqlx::Error"));
-    let code = block.and_then(|block| block.strip_prefix("rs")).expect("the guide should have it");
-    assert!(include_str!("give_up_if.rs").contains(code));
-}
+include!("../../../examples/recipes/retry_sqlx_errors.rs");
 
 #[test]
 fn only_outages_are_retried_and_count_as_failures() {

@@ -17,7 +17,6 @@ use mtaio_sim::Sim;
 
 use self::Outcome::{Permanent, TimedOut, Transient};
 use super::rt;
-use crate::pages::Page;
 use crate::support::SECOND;
 
 type BoxError = Box<dyn Error + Send + Sync>;
@@ -106,10 +105,6 @@ macro_rules! retry {
 
 #[tokio::test(start_paused = true)]
 async fn a_whole_policy_neither_retries_nor_counts_a_permanent_error() {
-    assert_row(
-        "`Policy::standard` or `settings`",
-        ["`UnlessPermanent`", "`OnlyRetryable`", "`give_up_if(is_permanent)`", "`Always`"],
-    );
     macro_rules! check {
         ($error:ty, $classifier:expr, $expected:expr) => {
             let standard = || Policy::standard(&rt(), $classifier).into_dyn::<$error>();
@@ -136,16 +131,6 @@ async fn a_whole_policy_neither_retries_nor_counts_a_permanent_error() {
 
 #[tokio::test(start_paused = true)]
 async fn a_retry_and_its_breaker_follow_the_classifier() {
-    assert_row(
-        "a retry, and the breaker and [`Endpoints`][Failover] of its policy",
-        [
-            "`unless_permanent()`",
-            "`only_retryable()`",
-            "`give_up_if(is_permanent)`",
-            "`any_error()`",
-        ],
-    );
-
     macro_rules! check {
         ($policy:expr, $expected:expr) => {
             assert_eq!(retried($policy).await, $expected);
@@ -164,10 +149,6 @@ async fn a_retry_and_its_breaker_follow_the_classifier() {
 
 #[tokio::test(start_paused = true)]
 async fn a_breaker_without_a_retry_ignores_a_permanent_error() {
-    assert_row(
-        "a breaker without a retry",
-        ["nothing more", "`Retryable::is_outage`", "!is_permanent(e)", "true"],
-    );
     macro_rules! check {
         ($error:ty, $method:ident($($predicate:expr)?), $expected:expr) => {
             let policy = || {
@@ -189,11 +170,6 @@ async fn a_breaker_without_a_retry_ignores_a_permanent_error() {
 
 #[test]
 fn a_job_is_retried_unless_its_error_is_a_give_up() {
-    assert_row(
-        "a [job][Job features#failures]",
-        ["nothing more", "wrap it in `GiveUp`", "wrap it in `GiveUp`", "don't wrap it"],
-    );
-
     assert_eq!(attempts_of_a_job(anyhow::Error::permanent), 1);
     assert_eq!(attempts_of_a_job(eyre::Report::permanent), 1);
     assert_eq!(attempts_of_a_job(BoxError::permanent), 1);
@@ -210,21 +186,6 @@ async fn anyhow_hides_an_implementation_of_retryable() {
     let policy = Policy::standard(&rt(), UnlessPermanent).into_dyn::<anyhow::Error>();
     let hidden = async |_attempt| Err::<(), _>(ApiError::NotFound.into());
     assert_eq!(policy.run(hidden).await.unwrap_err().attempts(), 3);
-}
-
-/// Asserts that the page's row still says what its test checks.
-#[track_caller]
-fn assert_row(title: &str, expected: [&str; 4]) {
-    let text = Page::read("docs/components/retries.md").unwrap().text;
-    let start = format!("| {title} | ");
-    let row =
-        text.lines().find_map(|line| line.strip_prefix(&start)).expect("the row should exist");
-
-    let cells: Vec<_> = row.split(" | ").collect();
-    assert_eq!(cells.len(), expected.len(), "{row}");
-    for (cell, expected) in cells.into_iter().zip(expected) {
-        assert!(cell.contains(expected), "expected {expected} in: {cell}");
-    }
 }
 
 async fn attempt<E: Marked>(outcome: Outcome) -> Result<(), E> {

@@ -8,7 +8,7 @@ use super::{ms, rt};
 use crate::support::sweeps::{assert_survives_bad_items, assert_survives_callers};
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/components/retries.md#another-crates-errors", download);
+recipe!("examples/recipes/retry_other_errors.rs", download);
 
 const STORAGE: Service = Service("storage");
 

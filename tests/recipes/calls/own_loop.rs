@@ -7,7 +7,7 @@ use super::{rt, timed};
 use crate::support::callers::leave_at;
 use crate::support::{Fault, SECOND, Service, finish};
 
-recipe!("docs/components/retries.md#your-own-loop", send);
+recipe!("examples/recipes/retry_own_loop.rs", send);
 
 const DATABASE: Service = Service("database");
 

@@ -7,7 +7,7 @@ use tokio::time::sleep;
 use super::{ms, rt};
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/components/retries.md#reconnecting-forever", connect, receive);
+recipe!("examples/recipes/retry_reconnect.rs", connect, receive);
 
 const SERVER: Service = Service("server");
 const FEED: Service = Service("feed");

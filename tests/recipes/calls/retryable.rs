@@ -8,7 +8,7 @@ use super::{ms, rt, timed};
 use crate::support::sweeps::{assert_survives_bad_items, assert_survives_callers};
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/components/retries.md#which-errors-are-retried", fetch_price);
+recipe!("examples/recipes/retry_own_errors.rs", fetch_price);
 
 const SUPPLIER: Service = Service("supplier");
 
