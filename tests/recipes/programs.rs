@@ -43,3 +43,7 @@ program!(retry_certain_errors);
 program!(retry_own_loop);
 program!(retry_reconnect);
 program!(retry_reqwest_errors);
+program!(breaker_max_silence);
+program!(breaker_five_failures);
+program!(breaker_outer_retry);
+program!(breaker_wait);

@@ -8,7 +8,7 @@ use crate::support::callers::leave;
 use crate::support::sweeps::{assert_survives_bad_items, assert_survives_callers};
 use crate::support::{Fault, SECOND, Service, finish};
 
-recipe!("docs/components/circuit_breakers.md#five-failures-in-a-row", charge);
+recipe!("examples/recipes/breaker_five_failures.rs", charge);
 
 const PROVIDER: Service = Service("provider");
 

@@ -6,7 +6,7 @@ use super::{ms, rt};
 use crate::support::sweeps::assert_survives_callers;
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/components/circuit_breakers.md#callers-that-are-cancelled-first", fetch_price);
+recipe!("examples/recipes/breaker_max_silence.rs", fetch_price);
 
 const SUPPLIER: Service = Service("supplier");
 

@@ -8,7 +8,7 @@ use crate::support::callers::impatient;
 use crate::support::sweeps::{assert_survives_bad_items, assert_survives_callers};
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/components/circuit_breakers.md#waiting-out-an-outage", send_webhook);
+recipe!("examples/recipes/breaker_wait.rs", send_webhook);
 
 const RECEIVER: Service = Service("receiver");
 
