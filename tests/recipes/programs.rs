@@ -47,3 +47,7 @@ program!(breaker_max_silence);
 program!(breaker_five_failures);
 program!(breaker_outer_retry);
 program!(breaker_wait);
+program!(failover_client);
+program!(failover_overload);
+program!(failover_limits);
+program!(failover_health_check);

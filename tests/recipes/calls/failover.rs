@@ -8,7 +8,7 @@ use crate::support::callers::{impatient, with_deadline};
 use crate::support::sweeps::{assert_overload_ends_at_a_light_load, assert_survives_bad_items};
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/components/failover.md#a-client-for-two-regions", get);
+recipe!("examples/recipes/failover_client.rs", get);
 
 const EU: Service = Service("eu.example");
 const US: Service = Service("us.example");

@@ -7,7 +7,7 @@ use super::rt;
 use crate::support::callers::impatient;
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/components/failover.md#your-own-health-check", ping, serve);
+recipe!("examples/recipes/failover_health_check.rs", ping, serve);
 
 const EU: Service = Service("eu.example");
 const US: Service = Service("us.example");

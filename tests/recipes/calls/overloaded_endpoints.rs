@@ -14,7 +14,7 @@ use crate::support::regions::simulate;
 use crate::support::sweeps::assert_survives_bad_items;
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/components/failover.md#when-all-endpoints-are-overloaded");
+recipe!("examples/recipes/failover_overload.rs");
 
 const EU: Service = Service("eu.example");
 const US: Service = Service("us.example");
