@@ -51,3 +51,4 @@ program!(failover_client);
 program!(failover_overload);
 program!(failover_limits);
 program!(failover_health_check);
+program!(time_cascade);
