@@ -157,8 +157,12 @@ impl Collection {
             return self.refused.add(|| snapshot::too_many(name, max));
         }
         let common = self.common.iter().map(|(name, value)| (name.as_str(), value.as_str()));
-        let labels = Labels::new(&common.chain(labels.iter().copied()).collect::<Vec<_>>());
-        let pushed = labels.and_then(|labels| {
+        let pairs = Vec::from_iter(common.chain(labels.iter().copied()));
+        if let Some((label, value)) = pairs.iter().find(|(_, value)| snapshot::is_too_long(value)) {
+            return self.refused.add(|| snapshot::too_long(label, value));
+        }
+
+        let pushed = Labels::new(&pairs).and_then(|labels| {
             if !self.families.contains_key(name) {
                 snapshot::check_metric(name, kind)?;
                 let family = Family::new(name, help, kind);

@@ -1,11 +1,11 @@
-//! The series of a family beyond its limit, which keep as many of their labels as there is room for.
+//! The series of a family beyond its limits, which keep as many labels as there is room for.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use hashbrown::HashTable;
 
-use super::snapshot::{Labels, OVERFLOW, Sample};
+use super::snapshot::{Labels, OVERFLOW, Sample, is_too_long};
 
 /// The number of overflow series that each dropped label makes room for.
 const SERIES_PER_LABEL: usize = 200;
@@ -16,6 +16,8 @@ pub(super) struct Overflow<M> {
     series: HashTable<Merged<M>>,
     /// The indexes of the labels that series lose, in the order in which they lose them.
     dropped: Vec<usize>,
+    /// The indexes of the labels that some series lost because the value was too long.
+    too_long: Vec<usize>,
 }
 
 struct Merged<M> {
@@ -36,8 +38,8 @@ pub(super) struct Limit<'a> {
 }
 
 impl<M> Overflow<M> {
-    /// Empties one of the `values` after another, until the rest has a series or there is room for
-    /// one. `regular` has the labels of the series within the limit.
+    /// Empties the `values` that are too long, and then one after another, until the rest has a
+    /// series or there is room for one. `regular` has the labels of the series within the limit.
     pub(super) fn get_or_create<'a>(
         &mut self,
         Limit { names, max_series, keeps_labels }: Limit<'_>,
@@ -49,21 +51,22 @@ impl<M> Overflow<M> {
     where
         M: Clone,
     {
+        let was_too_long = self.empty_long_values(values);
         if !keeps_labels {
             values.fill("");
             self.dropped.extend(self.dropped.len()..names.len());
-        } else if self.dropped.is_empty() {
+        } else if self.dropped.is_empty() && !was_too_long {
             self.dropped.push(most_varied(names, &[], &Vec::from_iter(regular)));
         }
 
-        let mut lost = 0;
+        // A series that has lost a long value may keep all its other labels.
+        let mut lost = usize::from(!was_too_long);
         loop {
-            if lost == self.dropped.len() {
+            if lost > self.dropped.len() {
                 let full = Vec::from_iter(self.series.iter().map(|series| &series.labels));
                 self.dropped.push(most_varied(names, &self.dropped, &full));
             }
-            values[self.dropped[lost]] = "";
-            lost += 1;
+            self.dropped[..lost].iter().for_each(|index| values[*index] = "");
 
             let hash = hash(values);
             let is_it = |it: &Merged<M>| it.hash == hash && has_values(&it.labels, names, values);
@@ -71,7 +74,7 @@ impl<M> Overflow<M> {
                 return series.metric.clone();
             }
 
-            let has_room = self.series.len() < lost * SERIES_PER_LABEL.min(max_series);
+            let has_room = self.series.len() < lost.max(1) * SERIES_PER_LABEL.min(max_series);
             if has_room || lost == names.len() {
                 let labels = labels_of(names, values);
                 let metric = create(&labels);
@@ -79,7 +82,21 @@ impl<M> Overflow<M> {
                 self.series.insert_unique(hash, series, |series| series.hash);
                 return metric;
             }
+            lost += 1;
         }
+    }
+
+    /// Returns whether any value was too long.
+    fn empty_long_values(&mut self, values: &mut [&str]) -> bool {
+        let mut is_any = false;
+        for (index, value) in values.iter_mut().enumerate().filter(|(_, it)| is_too_long(it)) {
+            *value = "";
+            is_any = true;
+            if !self.too_long.contains(&index) {
+                self.too_long.push(index);
+            }
+        }
+        is_any
     }
 
     pub(super) fn len(&self) -> usize {
@@ -93,13 +110,14 @@ impl<M> Overflow<M> {
     /// Returns the names of the labels that were dropped from some series. `names` has all of the
     /// family's labels.
     pub(super) fn dropped_labels(&self, names: &[Arc<str>]) -> Vec<Arc<str>> {
-        self.dropped.iter().map(|index| Arc::clone(&names[*index])).collect()
+        let too_long = self.too_long.iter().filter(|index| !self.dropped.contains(index));
+        self.dropped.iter().chain(too_long).map(|index| Arc::clone(&names[*index])).collect()
     }
 }
 
 impl<M> Default for Overflow<M> {
     fn default() -> Self {
-        Self { series: HashTable::new(), dropped: Vec::new() }
+        Self { series: HashTable::new(), dropped: Vec::new(), too_long: Vec::new() }
     }
 }
 
