@@ -57,3 +57,33 @@ fn the_tasks_of_cancel_on_end_when_their_tokens_are_cancelled_or_dropped() {
         Ok(())
     });
 }
+
+/// Dropping a token moves its last sibling into its place.
+#[test]
+fn cancelling_reaches_tokens_whose_siblings_come_and_go() {
+    check(async |_| {
+        let root = CancellationToken::new();
+        let [first, kept, last] = [(); 3].map(|()| root.child());
+        let grandchild = last.child();
+
+        race!(drop(first), drop(last), race!(drop(root.child()), root.cancel()));
+        assert!(kept.is_cancelled() && grandchild.is_cancelled());
+        Ok(())
+    });
+}
+
+#[test]
+fn a_leaf_stays_linked_while_two_ancestors_are_dropped() {
+    check(async |_| {
+        let root = CancellationToken::new();
+        let upper = root.child();
+        let lower = upper.child();
+        let leaf = lower.child();
+
+        let (_, _, late) = race!(drop(upper), drop(lower), leaf.child());
+        assert!(!late.is_cancelled());
+        root.cancel();
+        assert!(leaf.is_cancelled() && late.is_cancelled());
+        Ok(())
+    });
+}
