@@ -14,8 +14,8 @@ pub(crate) fn refuse(rt: &Sim, table: &mut Table) {
     table.refused("policy::EndpointsBuilder::build", "endpoints", "0", SOME, none);
     let built = two().build(rt).unwrap();
     table.refused("policy::Endpoints::replace", "endpoints", "0", SOME, built.replace([]));
-    let replaced = built.replace_by([], u32::eq);
-    table.refused("policy::Endpoints::replace_by", "endpoints", "0", SOME, replaced);
+    let replaced = built.replace_by_key([], |value| *value);
+    table.refused("policy::Endpoints::replace_by_key", "endpoints", "0", SOME, replaced);
 
     let limited = two().configure(|_, endpoint| {
         let rate = RateLimiter::new(endpoint.runtime(), Rate::per_second(1)?, 0)?;

@@ -234,7 +234,7 @@ fn endpoints_that_remain_in_a_new_list_keep_their_state() {
         assert!(after[0].is_ejected && after[0] == before.endpoints[0]);
         assert_eq!([&after[0].name, &after[1].name], ["server", "server #3"]);
 
-        endpoints.replace_by([1], |old, _new| *old == 2).unwrap();
+        endpoints.replace_by_key([1], |server| *server > 0).unwrap();
         assert_eq!(endpoints.stats().endpoints, after[1..]);
         servers.set(1, UP);
         assert_eq!(servers.call(&endpoints, &policy).await, Ok(1));
