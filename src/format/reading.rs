@@ -5,6 +5,7 @@
 //! deserializer adds the line number.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::mem::ManuallyDrop;
 
 use super::Refusal;
@@ -24,7 +25,7 @@ struct Notes {
     refused: Option<(usize, Mistake)>,
     /// The value of `refused` from the first pass.
     sought: Option<(usize, Mistake)>,
-    sizes: Vec<String>,
+    sizes: BTreeSet<String>,
 }
 
 /// A rejected setting, with the full error message.
@@ -43,12 +44,14 @@ impl From<Refusal> for Mistake {
 /// Parses a file with `parse`. An error includes the line of the rejected value, if the format reports line numbers.
 ///
 /// Also returns the paths of the numbers that were written as a size, such as `64 MiB`.
-pub(crate) fn read_file<T, E>(parse: impl Fn() -> Result<T, E>) -> (Result<T, E>, Vec<String>) {
+pub(crate) fn read_file<T, E>(
+    parse: impl Fn() -> Result<T, E>,
+) -> (Result<T, E>, BTreeSet<String>) {
     let (first, notes) = noting(Notes::default(), &parse);
     if let (Err(_), sought @ Some(_)) = (&first, notes.refused) {
         let (second, _) = noting(Notes { sought, ..Notes::default() }, &parse);
         if second.is_err() {
-            return (second, Vec::new());
+            return (second, BTreeSet::new());
         }
     }
     (first, notes.sizes)
@@ -120,7 +123,7 @@ impl Part {
 pub(crate) fn record_size(path: &str) {
     NOTES.with(|notes| {
         if let Some(notes) = &mut *notes.borrow_mut() {
-            notes.sizes.push(path.to_owned());
+            notes.sizes.insert(path.to_owned());
         }
     });
 }

@@ -1,5 +1,6 @@
 //! Reads the sections of [`ServiceSettings`], and passes everything else on to the user's type.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::iter::empty;
 use std::marker::PhantomData;
@@ -42,7 +43,13 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for File<T> {
         let part = Part::next();
         let mut sections = Vec::new();
         let names = ServiceSettings::default().fields().iter().map(|(name, _)| *name).collect();
-        let own = Own { map, names, value: AnyValue::new(&part), sections: &mut sections };
+        let own = Own {
+            map,
+            names,
+            value: AnyValue::new(&part),
+            seen: BTreeSet::new(),
+            sections: &mut sections,
+        };
         let rest = T::deserialize(MapAccessDeserializer::new(own))?;
         let service = understand(&part, ServiceSettings::default(), Value::Table(sections))?;
         Ok(WithRest { service, rest })
@@ -54,6 +61,7 @@ struct Own<'a, A> {
     map: A,
     names: Vec<&'static str>,
     value: AnyValue<'a>,
+    seen: BTreeSet<String>,
     sections: &'a mut Vec<(String, Value)>,
 }
 
@@ -68,7 +76,7 @@ impl<'de, A: MapAccess<'de>> MapAccess<'de> for Own<'_, A> {
             if !self.names.contains(&&*name) {
                 return seed.deserialize(name.into_deserializer()).map(Some);
             }
-            self.value.check_first(self.sections, &name)?;
+            self.value.check_first(&mut self.seen, &name)?;
             let section = self.map.next_value_seed(self.value.at(&name))?;
             self.sections.push((name, section));
         }

@@ -1,3 +1,4 @@
+use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
@@ -56,13 +57,13 @@ impl<'a> AnyValue<'a> {
         Self { path: join(&self.path, name), part: self.part }
     }
 
-    /// Rejects a duplicate key, since JSON and YAML parsers don't do so themselves.
+    /// Adds `name` to `seen`, and rejects a duplicate, since JSON and YAML parsers don't.
     pub(crate) fn check_first<E: Error>(
         &self,
-        entries: &[(String, Value)],
+        seen: &mut BTreeSet<String>,
         name: &str,
     ) -> Result<(), E> {
-        if entries.iter().all(|(known, _)| known != name) {
+        if seen.insert(name.to_owned()) {
             return Ok(());
         }
         let path = join(&self.path, name);
@@ -138,8 +139,9 @@ impl<'de> Visitor<'de> for AnyValue<'_> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Value, A::Error> {
         let mut entries: Vec<(String, Value)> = Vec::new();
+        let mut seen = BTreeSet::new();
         while let Some(name) = map.next_key::<String>()? {
-            self.check_first(&entries, &name)?;
+            self.check_first(&mut seen, &name)?;
             let value = map.next_value_seed(self.at(&name))?;
             entries.push((name, value));
         }
