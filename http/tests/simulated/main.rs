@@ -17,6 +17,7 @@ mod large_futures;
 mod leaving_callers;
 #[cfg(feature = "tracing")]
 mod log;
+mod long_keys;
 mod metrics;
 mod overload;
 mod proxies;
