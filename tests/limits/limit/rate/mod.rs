@@ -13,6 +13,7 @@ mod max_wait;
 mod metered;
 mod model;
 mod overload;
+mod plans;
 mod sliding;
 mod waiting;
 mod window;
