@@ -180,7 +180,9 @@ fn permits(rt: &Sim, table: &mut Table) {
     // The error for a weight has the same text, and keeps the numbers.
     for weight in [0, 9, u32::MAX] {
         let refused = limiter.try_acquire_many(weight).unwrap_err().to_string();
-        assert_eq!(refused, format!("invalid `weight`: {weight}, expected 1 to 8"));
+        let (range, advice) = refused.split_once(". ").unwrap_or((&refused, ""));
+        assert_eq!(range, format!("invalid `weight`: {weight}, expected 1 to 8"));
+        assert_eq!(advice.starts_with("Waiting won't help"), weight > 8, "{refused}");
     }
 }
 

@@ -211,7 +211,7 @@ fn a_weight_above_the_burst_is_rejected_immediately_even_without_free_permits() 
         let limiter = limiter(&rt, 8, 10, 5);
         let all = limiter.concurrency().acquire_many(8).await.unwrap();
         let refused = limiter.try_acquire_many(6).unwrap_err();
-        assert_eq!(refused.to_string(), "invalid `weight`: 6, expected 1 to 5");
+        assert!(refused.to_string().starts_with("invalid `weight`: 6, expected 1 to 5."));
         let started = rt.now();
         let refused = timeout(&rt, ms(50), Limiter::acquire_many(&limiter, 6)).await;
         assert!(matches!(refused, Ok(Err(AcquireError::Weight(_)))), "{:?}", refused.err());

@@ -70,7 +70,7 @@ fn forgotten_permits_return_with_the_next_limit() {
         assert_eq!((limiter.limit(), limiter.stats().in_use), (1, 0));
         limiter.acquire_owned().await.unwrap().forget();
         let none = limiter.acquire().await.unwrap_err();
-        assert_eq!(none.to_string(), "invalid `weight`: 1, expected 1 to 0");
+        assert!(none.to_string().starts_with("invalid `weight`: 1, expected 1 to 0."), "{none}");
         limiter.set_limit(3).unwrap();
         drop(limiter.try_acquire_many(3).expect("the permit should be released"));
         // A permit leaked with `mem::forget` stays in use.
