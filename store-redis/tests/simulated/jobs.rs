@@ -6,6 +6,7 @@ mod leftovers;
 mod marks;
 mod old_release;
 mod plain;
+mod policies;
 mod process;
 mod promises;
 mod stored;

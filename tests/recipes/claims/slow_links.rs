@@ -77,14 +77,13 @@ fn large_values_block_limits_and_leases_unless_those_have_their_own_node() -> Re
     Ok(())
 }
 
-/// Returns how many of 48 jobs have run within two minutes on a link of 10 Mbit/s, and how many
-/// attempts the first job has used if it is still there.
-fn large_jobs(size: usize, workers: usize, node: RedisBuilder) -> Result<(u64, u32)> {
+/// Returns how many of 48 jobs have run within two minutes on a link of 10 Mbit/s.
+fn large_jobs(size: usize, workers: usize) -> Result<u64> {
     Sim::run(0, async |rt| {
         let host = host_behind(&rt, megabits(10))?;
         let builder = JobQueue::<Vec<u8>>::builder("scans").codec(Plain);
-        let builder = builder.max_attempts(3).lease(12 * SECOND);
-        let queue = builder.build(&host, RedisJobs::new(&node.connect(&host)?))?;
+        let builder = builder.max_attempts(1).lease(12 * SECOND);
+        let queue = builder.build(&host, RedisJobs::new(&node().connect(&host)?))?;
         for id in 0..48 {
             queue.push(&vec![7; size]).id(id).await?;
         }
@@ -96,19 +95,15 @@ fn large_jobs(size: usize, workers: usize, node: RedisBuilder) -> Result<(u64, u
             stop.cancel();
         };
         let (report, ()) = join(run.until(&stop).into_future(), end).await;
-        rt.sleep(MINUTE).await;
-        Ok((report.succeeded, queue.status("0").await?.attempts))
+        Ok(report.succeeded)
     })
 }
 
 #[test]
-fn large_jobs_use_up_their_attempts_if_a_take_cannot_finish_within_the_timeout() -> Result<()> {
-    let (succeeded, attempts) = large_jobs(200_000, 16, node())?;
-    assert!(succeeded == 0 && attempts >= 3, "{succeeded} jobs, {attempts} attempts");
-
-    assert_eq!(large_jobs(200_000, 16, node().timeout(5 * SECOND))?.0, 48);
-    assert_eq!(large_jobs(200_000, 4, node())?.0, 48);
-    assert_eq!(large_jobs(100, 16, node())?.0, 48);
+fn large_jobs_run_on_a_slow_link() -> Result<()> {
+    for (size, workers) in [(200_000, 16), (200_000, 4), (100, 16)] {
+        assert_eq!(large_jobs(size, workers)?, 48, "{size} bytes, {workers} workers");
+    }
     Ok(())
 }
 
