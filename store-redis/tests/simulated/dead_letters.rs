@@ -1,11 +1,11 @@
-//! Dead letters in the exact form in which releases since commit 1b6d3ad6 store them.
+//! Dead letters: how many are kept, and the form in which releases since commit 1b6d3ad6 store them.
 
-use mtaio::pipeline::Source;
+use mtaio::pipeline::{Failure, Outcome, Source};
 use mtaio_redis::stream::Consumer;
 use mtaio_redis::{Address, Endpoint, RedisNode};
 use mtaio_sim::Sim;
 use mtaio_sim::net::Net;
-use mtaio_sim::redis::Redis;
+use mtaio_sim::redis::{Redis, Reply};
 
 #[test]
 fn stored_dead_letters_are_listed_and_retried() {
@@ -37,5 +37,24 @@ fn stored_dead_letters_are_listed_and_retried() {
             let (entry, _receipt) = orders.take().await.unwrap().unwrap();
             assert_eq!((entry.original_id(), entry.text("customer").unwrap()), expected);
         }
+    });
+}
+
+#[test]
+fn an_outage_of_more_than_ten_thousand_entries_loses_no_dead_letter() {
+    Sim::run(0, async |rt| {
+        let (net, redis) = (Net::new(&rt), Redis::new(&rt));
+        redis.listen(&net.host("redis"), 6379).unwrap();
+        for _ in 0..11_000 {
+            redis.call(&[b"XADD", b"{orders}:billing:dead", b"*", b"dead:id", b"1-0"]);
+        }
+        redis.call(&[b"XADD", b"orders", b"*", b"customer", b"ada"]);
+        let host = net.host("client");
+        let node = RedisNode::builder(Endpoint::new("redis", 6379)).connect(&host).unwrap();
+        let orders = Consumer::builder(&node, "orders", "billing").build(&host).unwrap();
+
+        let (_, receipt) = orders.take().await.unwrap().unwrap();
+        orders.settle(&receipt, &Outcome::GiveUp(Failure::new("down"))).await.unwrap();
+        assert_eq!(redis.call(&[b"XLEN", b"{orders}:billing:dead"]), Reply::Integer(11_001));
     });
 }
