@@ -11,7 +11,7 @@ use mtaio::lease::{Lease, Once};
 use mtaio::limit::Rate;
 use mtaio::monitor::{Monitor, Page, Registry};
 use mtaio::pipeline::Source;
-use mtaio::{Runtime, RuntimeExt};
+use mtaio::{Runtime, RuntimeExt, with_causes};
 use mtaio_jobs::{Job, JobQueue};
 use mtaio_redis::jobs::RedisJobs;
 use mtaio_redis::lease::RedisLeases;
@@ -175,7 +175,8 @@ impl Service {
         let calls = async {
             for id in 0..u32::MAX {
                 tokens.acquire().await.unwrap();
-                drop(once.claim(&id.to_string()).await.unwrap());
+                // It fails while the server may evict claims.
+                drop(once.claim(&id.to_string()).await);
                 host.sleep(ms(5_000)).await;
             }
         };
@@ -326,11 +327,32 @@ fn checks_that_fail_in_an_outage_delay_no_claim_and_resume_after_it() {
         server.net.heal();
         rt.sleep(ms(5_000)).await;
         for id in 0..30 {
-            drop(once.claim(&format!("after {id}")).await.unwrap());
+            if once.claim(&format!("after {id}")).await.is_err() {
+                break;
+            }
             rt.sleep(ms(1_000)).await;
         }
-        assert_eq!(server.checks.load(Ordering::Relaxed), 2);
+        let error = once.claim("last").await.unwrap_err();
+        assert!(with_causes(&error).contains("`maxmemory-policy`"), "{error:?}");
     });
+}
+
+#[test]
+fn claims_fail_for_as_long_as_the_server_may_evict_them() {
+    for policy in [ALL_KEYS, VOLATILE] {
+        Sim::explore(Explore::new().seeds(0..20), async |rt| {
+            let server = Server::start(&rt, policy);
+            let once = Once::builder(&server.node, "reports").build(&server.host).unwrap();
+            for _ in 0..2 {
+                let error = with_causes(&once.claim("monday").await.unwrap_err());
+                assert!(error.contains("set `maxmemory-policy` to `noeviction`"), "{error}");
+            }
+
+            server.policy.store(NO_EVICTION, Ordering::Relaxed);
+            assert!(once.claim("monday").await.unwrap().is_some(), "the id should still be free");
+            assert!(once.claim("monday").await.unwrap().is_none());
+        });
+    }
 }
 
 /// The components run outside the host, so a check that outlived them would count as a leak.
@@ -344,7 +366,7 @@ fn a_check_that_hangs_delays_no_renewal_and_ends_with_its_component() {
         let lease = lease.build(&rt).unwrap();
         let [permits, rival] = [(); 2].map(|()| {
             let builder = SharedConcurrencyLimiter::builder(&server, "permits", 1);
-            builder.ttl(TTL).timeout(MINUTE).build(&rt).unwrap().without_waiting()
+            builder.ttl(TTL).timeout(TTL / 2).build(&rt).unwrap().without_waiting()
         });
         let queue = JobQueue::<u32>::builder("mails").lease(TTL);
         let queue = queue.build(&rt, RedisJobs::new(&server)).unwrap();
