@@ -32,9 +32,15 @@ pub async fn limits_are_shared<R: Runtime, N: ScriptNode + Clone>(rt: &R, one: &
         ours.acquire().await.expect_err("the limit should be reached");
     }
 
+    // A plan has its own burst, and the tokens that were taken still count.
+    let per_hour = Rate::new(1, hour).expect("valid rate");
+    let plan = |all: &SharedRateLimiter| all.for_key_with("user 0", per_hour, 50).expect("valid");
+    plan(&ours).acquire_many(40).await.expect("should be admitted");
+    plan(&theirs).acquire().await.expect_err("the limit should be reached");
+
     let calls = |node: &N| {
         let builder = SharedConcurrencyLimiter::builder(node, "calls", 3);
-        builder.timeout(PATIENCE).build(rt).expect("valid settings")
+        builder.ttl(2 * PATIENCE).timeout(PATIENCE).build(rt).expect("valid settings")
     };
     let (ours, theirs) = (calls(one), calls(other));
     let two = ours.acquire_many(2).await.expect("should be admitted");
@@ -55,7 +61,7 @@ pub async fn buffered_loops_finish<R: Runtime, N: ScriptNode + Clone>(
     buffered_loop(&rate.timeout(PATIENCE).build(rt)?).await?;
 
     let permits = SharedConcurrencyLimiter::builder(node, "pages", 100);
-    buffered_loop(&permits.timeout(PATIENCE).build(rt)?).await
+    buffered_loop(&permits.ttl(2 * PATIENCE).timeout(PATIENCE).build(rt)?).await
 }
 
 async fn buffered_loop(limiter: &impl Limiter) -> Result<(), mtaio::Error> {

@@ -31,7 +31,8 @@ async fn use_everything(on: &On, node: &mtaio_redis::RedisNode) -> Vec<String> {
     rate.acquire().await.expect("the ACL should allow the call");
     registry.watch("rate", move || rate.stats()).expect("`watch` should succeed");
 
-    let permits = SharedConcurrencyLimiter::builder(node, "calls", 1).timeout(PATIENCE);
+    let permits =
+        SharedConcurrencyLimiter::builder(node, "calls", 1).ttl(2 * PATIENCE).timeout(PATIENCE);
     drop(
         permits
             .build(rt)

@@ -48,7 +48,7 @@ async fn leases_and_claims_continue(on: On) {
 async fn permits_continue(on: On) {
     let server = Server::start();
     let limiter = SharedConcurrencyLimiter::builder(&on.node(&server), "calls", 3);
-    let limiter = limiter.ttl(TTL).timeout(PATIENCE).build(&on.rt).expect("valid settings");
+    let limiter = limiter.ttl(TTL).timeout(TTL / 2).build(&on.rt).expect("valid settings");
     let permit = limiter.acquire().await.expect("should be available");
     fill(&server);
     // Two renewals, so that the settings are refreshed too.

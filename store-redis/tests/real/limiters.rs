@@ -35,6 +35,7 @@ async fn keys_expire_and_scripts_are_cached(on: On) {
     let per_hour = Rate::new(1, Duration::from_secs(3_600)).expect("valid rate");
     let limiter = || {
         let builder = SharedRateLimiter::builder(&on.node(&server), "calls", per_hour, 10);
+        let builder = builder.fallback(Fallback::Refuse);
         builder.timeout(PATIENCE).build(&on.rt).expect("valid settings").without_waiting()
     };
     limiter().acquire_many(10).await.expect("should be admitted");
@@ -117,7 +118,7 @@ async fn leases_are_renewed_and_released(on: On) {
     let server = Server::start();
     let limiter = || {
         let builder = SharedConcurrencyLimiter::builder(&on.node(&server), "calls", 3);
-        builder.ttl(ms(9_000)).timeout(PATIENCE).build(&on.rt).expect("valid settings")
+        builder.ttl(ms(9_000)).timeout(ms(4_500)).build(&on.rt).expect("valid settings")
     };
     let (one, other) = (limiter(), limiter());
     let two = one.acquire_many(2).await.expect("should be admitted");
@@ -143,9 +144,9 @@ async fn a_lost_instance_keeps_its_permits_for_one_ttl_at_most(on: On) {
     let entry = "'9'..string.char(32)..'9'..string.char(32)..'9999999999999'";
     server.say(&format!("EVAL redis.call('HSET','mtaio:permits:calls','lost',{entry}) 0"));
     let builder = SharedConcurrencyLimiter::builder(&on.node(&server), "calls", 9);
-    let limiter = builder.ttl(ms(200)).timeout(PATIENCE).build(&on.rt).expect("valid settings");
+    let limiter = builder.ttl(ms(6_000)).timeout(ms(3_000)).build(&on.rt).expect("valid settings");
     let (began, _permit) = (on.rt.now(), limiter.acquire().await.expect("should be admitted"));
-    assert!(on.rt.now() - began >= ms(200));
+    assert!(on.rt.now() - began >= ms(6_000));
 }
 
 async fn a_restart_fills_the_bucket(on: On) {

@@ -98,6 +98,10 @@ fn settings_of_shared_limits() {
             ),
             (calls("a|b", 1).build(&rt).err(), "`name`: \"a|b\", expected 1 to 128 bytes"),
             (calls("a", 0).build(&rt).err(), "invalid `limit`: 0, expected 1 or more"),
+            (
+                calls("a", 1).ttl(Duration::from_millis(999)).build(&rt).err(),
+                "invalid `timeout`: 500ms with a `ttl` of 999ms, expected at most half of `ttl`",
+            ),
             (calls("a", 1).ttl(Duration::MAX).build(&rt).err(), "expected 10 ms to a day"),
             (
                 calls("a", 2).fallback(Fallback::Local(3)).build(&rt).err(),

@@ -436,13 +436,12 @@ fn a_waiter_is_not_refused_while_the_server_answers_again() {
     });
 }
 
-/// The lease expires while its renewal awaits a reply, so others hold the permits by then.
 #[test]
 fn a_lost_lease_admits_no_calls() {
     explore(|rt| async move {
         let (client, timeout) = (Client::new(&rt), Duration::from_secs(1));
         let limiter = |client: &Client| {
-            let builder = builder(client, 2).ttl(ms(100)).timeout(timeout);
+            let builder = builder(client, 2).ttl(2 * timeout).timeout(timeout);
             builder.build(&rt).unwrap()
         };
         let lost_client = client.another();
@@ -453,11 +452,11 @@ fn a_lost_lease_admits_no_calls() {
         let theirs = other.acquire_many(2).await.unwrap();
         drop(one);
         assert!(lost.try_acquire_many(1).is_err(), "the other instance should hold the permit");
-        assert!(lost.stats().is_reachable, "the outage should not be detected yet");
+        assert!(!lost.stats().is_reachable, "the renewal should time out before the lease ends");
         assert_eq!((lost.stats().in_use, other.stats().in_use), (Some(1), Some(2)));
         drop((two, theirs));
         lost_client.set(Condition::Well);
-        rt.sleep(timeout).await;
+        rt.sleep(4 * timeout).await;
         check_released(&rt, &client).await;
     });
 }

@@ -260,7 +260,7 @@ fn a_handle_without_waiting_rejects() {
         rt.sleep(ms(500)).await;
         limiter.acquire().await.unwrap();
         let error = limiter.acquire_many(4).await.unwrap_err();
-        assert_eq!(error.to_string(), "invalid `weight`: 4, expected 1 to 3");
+        assert!(error.to_string().starts_with("invalid `weight`: 4, expected 1 to 3."), "{error}");
     });
 }
 

@@ -139,31 +139,29 @@ fn a_healthy_entry_dies_if_its_last_attempt_stalls_for_longer_than_the_lease() {
 }
 
 #[test]
-fn a_stall_can_grant_a_permit_twice_if_the_limiter_has_a_long_timeout() {
-    for (timeout, is_granted_twice) in [(SECOND / 2, false), (2 * SECOND, true)] {
-        let results = outcomes(async |World { rt, net, api, .. }| {
-            let connected = async |host: &Host| {
-                let node = node().connect(host).unwrap();
-                let limiter = SharedConcurrencyLimiter::builder(&node, "exports", 1);
-                let limiter = limiter.ttl(SECOND).timeout(timeout).build(host).unwrap();
-                drop(limiter.acquire().await.unwrap());
-                host.sleep(SECOND / 10).await;
-                limiter
-            };
-            let other = connected(&net.host("other")).await;
-            let stalled = connected(&api).await;
-            let waiter = api.spawn(async move { stalled.acquire().await.unwrap() });
-            // The request is then in flight.
-            rt.sleep(Duration::from_micros(500)).await;
+fn a_stall_grants_no_permit_twice_even_with_the_longest_timeout() {
+    let results = outcomes(async |World { rt, net, api, .. }| {
+        let connected = async |host: &Host| {
+            let node = node().connect(host).unwrap();
+            let limiter = SharedConcurrencyLimiter::builder(&node, "exports", 1);
+            let limiter = limiter.ttl(SECOND).timeout(SECOND / 2).build(host).unwrap();
+            drop(limiter.acquire().await.unwrap());
+            host.sleep(SECOND / 10).await;
+            limiter
+        };
+        let other = connected(&net.host("other")).await;
+        let stalled = connected(&api).await;
+        let waiter = api.spawn(async move { stalled.acquire().await.unwrap() });
+        // The request is then in flight.
+        rt.sleep(Duration::from_micros(500)).await;
 
-            api.stall(Duration::from_millis(1_800));
-            rt.sleep(Duration::from_millis(1_200)).await;
-            let _permit = other.acquire().await.unwrap();
-            rt.sleep(SECOND).await;
-            waiter.is_finished()
-        });
-        assert_eq!(results, [is_granted_twice], "{timeout:?}");
-    }
+        api.stall(Duration::from_millis(1_800));
+        rt.sleep(Duration::from_millis(1_200)).await;
+        let _permit = other.acquire().await.unwrap();
+        rt.sleep(SECOND).await;
+        waiter.is_finished()
+    });
+    assert_eq!(results, [false]);
 }
 
 /// A process that was restored from a snapshot, so it has the same entropy as all other copies.

@@ -42,7 +42,8 @@ impl ScriptNode for Server {
 }
 
 fn limiter(rt: &Rt, limit: u32) -> Result<SharedConcurrencyLimiter> {
-    Ok(SharedConcurrencyLimiter::builder(&Server, "calls", limit).timeout(NEVER).build(rt)?)
+    let builder = SharedConcurrencyLimiter::builder(&Server, "calls", limit);
+    Ok(builder.ttl(2 * NEVER).timeout(NEVER).build(rt)?)
 }
 
 #[test]

@@ -13,7 +13,7 @@ use mtaio::time::Backoff;
 use mtaio_jobs::JobQueue;
 use mtaio_redis::ScriptNode;
 use mtaio_redis::jobs::RedisJobs;
-use mtaio_redis::limit::{SharedConcurrencyLimiter, SharedRateLimiter};
+use mtaio_redis::limit::{Fallback, SharedConcurrencyLimiter, SharedRateLimiter};
 use mtaio_redis::stream::StreamNode;
 use mtaio_test::TempDir;
 use mtaio_test::redis::Server;
@@ -45,6 +45,7 @@ impl<N: Node> Deployment<'_, N> {
     fn rate_limiter(&self, name: &str, burst: u32) -> SharedRateLimiter {
         let rate = Rate::new(1, HOUR).expect("valid rate");
         let builder = SharedRateLimiter::builder(&self.node, name, rate, burst);
+        let builder = builder.fallback(Fallback::Refuse);
         builder.timeout(PATIENCE).build(&self.on.rt).expect("valid settings").without_waiting()
     }
 

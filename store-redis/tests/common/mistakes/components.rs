@@ -87,7 +87,7 @@ pub(super) async fn rate_limiter(client: &Client) -> Result<()> {
 
 pub(super) async fn concurrency_limiter(client: &Client) -> Result<()> {
     let limiter = SharedConcurrencyLimiter::builder(&client.node, "calls", 10);
-    drop(limiter.timeout(PATIENCE).build(&client.rt)?.acquire().await?);
+    drop(limiter.ttl(2 * PATIENCE).timeout(PATIENCE).build(&client.rt)?.acquire().await?);
     Ok(())
 }
 
