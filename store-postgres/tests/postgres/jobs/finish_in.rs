@@ -117,6 +117,42 @@ async fn the_servers_idle_timeout_frees_a_job_whose_transaction_never_ends() -> 
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
+async fn the_transaction_gets_an_idle_timeout_unless_it_has_a_shorter_one() -> anyhow::Result<()> {
+    const SHOW: &str = "select setting::bigint from pg_settings \
+        where name = 'idle_in_transaction_session_timeout'";
+    const MINUTE: u64 = 60_000;
+
+    // In minutes: the job's timeout, the transaction's own limit, and the range of the result.
+    for (timeout, own, expected) in
+        [(None, 0, 12..=12), (None, 60, 12..=12), (None, 5, 5..=5), (Some(120), 0, 119..=122)]
+    {
+        let setup = Setup::new();
+        let mut builder = builder().lease(ms(2 * MINUTE));
+        if let Some(timeout) = timeout {
+            builder = builder.timeout(ms(timeout * MINUTE));
+        }
+        let queue: JobQueue<u32> = setup.build(builder);
+        queue.push(&1).await?;
+        let mut attempts = Attempts::start(&setup, &queue);
+        let (job, _end) = attempts.next().await;
+
+        let mut connection = setup.pool.acquire().await?;
+        let mut tx = sqlx::Connection::begin(&mut *connection).await?;
+        let set = format!("set local idle_in_transaction_session_timeout = '{own}min'");
+        sqlx::raw_sql(sqlx::AssertSqlSafe(set)).execute(&mut *tx).await?;
+        setup.store.finish_in(&mut tx, &queue, &job).await?;
+        let limit: i64 = sqlx::query_scalar(SHOW).fetch_one(&mut *tx).await?;
+        assert!(expected.contains(&(u64::try_from(limit)? / MINUTE)), "{limit} ms");
+
+        tx.commit().await?;
+        let limit: i64 = sqlx::query_scalar(SHOW).fetch_one(&mut *connection).await?;
+        assert_eq!(limit, 0, "the limit should end with the transaction");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn an_attempt_that_has_lost_its_job_cannot_commit() -> anyhow::Result<()> {
     let setup = Setup::new();
     let (store, queue) = (&setup.store, setup.queue());
