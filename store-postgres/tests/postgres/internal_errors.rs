@@ -41,6 +41,10 @@ impl Pool for BrokenStatistics {
     }
 
     fn discard(_: Self) {}
+
+    fn max_size(&self) -> usize {
+        usize::MAX
+    }
 }
 
 impl Connection for BrokenStatistics {
@@ -92,6 +96,10 @@ impl Pool for Faulty<deadpool_postgres::Pool> {
 
     /// Keeps the connection, since the fault hasn't touched it.
     fn discard(_: Self::Connection) {}
+
+    fn max_size(&self) -> usize {
+        self.inner.max_size()
+    }
 }
 
 impl Connection for Faulty<deadpool_postgres::Client> {

@@ -40,6 +40,10 @@ impl Pool for Failing {
     fn discard(connection: Self) {
         connection.discarded.fetch_add(1, Ordering::SeqCst);
     }
+
+    fn max_size(&self) -> usize {
+        usize::MAX
+    }
 }
 
 impl Connection for Failing {
@@ -108,6 +112,10 @@ impl Pool for Recovering {
 
     fn discard(connection: Self::Connection) {
         deadpool_postgres::Pool::discard(connection);
+    }
+
+    fn max_size(&self) -> usize {
+        usize::MAX
     }
 }
 

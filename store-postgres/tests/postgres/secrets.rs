@@ -37,6 +37,10 @@ impl Pool for Faulty {
     }
 
     fn discard(_: Self) {}
+
+    fn max_size(&self) -> usize {
+        usize::MAX
+    }
 }
 
 impl Connection for Faulty {

@@ -39,6 +39,10 @@ impl Pool for Slow {
     }
 
     fn discard(_: Self) {}
+
+    fn max_size(&self) -> usize {
+        usize::MAX
+    }
 }
 
 impl Connection for Slow {
@@ -60,6 +64,10 @@ impl Pool for Rejecting {
     }
 
     fn discard(_: Slow) {}
+
+    fn max_size(&self) -> usize {
+        usize::MAX
+    }
 }
 
 /// Runs a scenario, and returns the second of each warning.

@@ -11,7 +11,7 @@ use mtaio_test::ms;
 use mtaio_tokio::Tokio;
 use sqlx::postgres::PgPoolOptions;
 
-use super::simulated::Setting;
+use super::simulated::Holds;
 use super::{keep_paying, secs};
 use crate::proxy::Proxy;
 use crate::server::{Server, deadpool, diesel_pool, sqlx_pool};
@@ -28,37 +28,37 @@ const ROUNDS: usize = 5;
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn sqlx_is_back_within_10_seconds() -> Result<()> {
-    check(Setting::On, |url| sqlx_pool(url, POOL_SIZE as u32)).await
+    check(Holds::On, |url| sqlx_pool(url, POOL_SIZE as u32)).await
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn deadpool_is_back_within_10_seconds() -> Result<()> {
-    check(Setting::On, |url| deadpool(url, POOL_SIZE)).await
+    check(Holds::On, |url| deadpool(url, POOL_SIZE)).await
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn diesel_is_back_within_10_seconds() -> Result<()> {
-    check(Setting::On, |url| diesel_pool(url, POOL_SIZE)).await
+    check(Holds::On, |url| diesel_pool(url, POOL_SIZE)).await
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
 async fn sqlx_with_a_short_acquire_timeout_is_back_within_10_seconds() -> Result<()> {
     let options = PgPoolOptions::new().acquire_timeout(ms(800));
-    check(Setting::On, |url| options.clone().connect_lazy(url).expect("valid URL")).await
+    check(Holds::On, |url| options.clone().connect_lazy(url).expect("valid URL")).await
 }
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-async fn without_the_setting_sqlx_stays_jammed() -> Result<()> {
-    check(Setting::Off, |url| sqlx_pool(url, POOL_SIZE as u32)).await
+async fn without_holds_sqlx_stays_jammed() -> Result<()> {
+    check(Holds::Off, |url| sqlx_pool(url, POOL_SIZE as u32)).await
 }
 
-/// Looks at the 30 requests from 10 s after the outage. With the setting, all have to succeed.
-/// Without it, most have to fail.
-async fn check<P: Pool>(setting: Setting, pool: impl Fn(&str) -> P) -> Result<()> {
+/// Looks at the 30 requests from 10 s after the outage. With holds, all have to succeed.
+/// Without them, most have to fail.
+async fn check<P: Pool>(holds: Holds, pool: impl Fn(&str) -> P) -> Result<()> {
     let rt = &Tokio::current()?;
     let server = Server::start();
     server.sql(&Schema::default().migration_sql());
@@ -67,7 +67,7 @@ async fn check<P: Pool>(setting: Setting, pool: impl Fn(&str) -> P) -> Result<()
     for _ in 0..ROUNDS {
         let proxy = Proxy::start(rt, server.port()).await?;
         proxy.delay_arrivals(ms(100));
-        let node = setting.node(rt, pool(&proxy.url()), POOL_SIZE);
+        let node = holds.node(rt, pool(&proxy.url()));
         let outage = async {
             rt.sleep(OUTAGE_STARTS).await;
             proxy.set_down(true);
@@ -79,9 +79,9 @@ async fn check<P: Pool>(setting: Setting, pool: impl Fn(&str) -> P) -> Result<()
         let tally = visits.arrived(BACK_BY..);
         println!("until 10 s after the outage: {:?}", visits.arrived(OUTAGE_ENDS..BACK_BY));
         println!("then: {tally:?}");
-        let is_expected = match setting {
-            Setting::Off => tally.served < tally.total() / 2,
-            Setting::On => tally.served == tally.total(),
+        let is_expected = match holds {
+            Holds::Off => tally.served < tally.total() / 2,
+            Holds::On => tally.served == tally.total(),
         };
         if is_expected && visits.arrived(..OUTAGE_STARTS).served > 0 {
             return Ok(());

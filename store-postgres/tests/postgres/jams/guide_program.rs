@@ -15,7 +15,7 @@ fn user_and_path(request: &Parts) -> Option<String> {
 
 async fn open(rt: &impl Runtime, url: &str) -> anyhow::Result<(IdempotencyLayer, Once)> {
     let pool = PgPoolOptions::new().max_connections(10).connect(url).await?;
-    let node = PostgresNode::builder(pool).hold_when_jammed(10).build(rt)?;
+    let node = PostgresNode::new(rt, pool);
     node.migrate().await?;
 
     let reports = Once::builder(&node, "reports").build(rt)?;

@@ -1,5 +1,5 @@
-//! A pool whose queue is as long as callers wait, with and without `hold_when_jammed`. The tests in
-//! this file run in virtual time. `drivers` and `sweep` belong to the release tier.
+//! A pool whose queue is as long as callers wait, with and without holds. The tests in this
+//! file run in virtual time. `drivers` and `sweep` belong to the release tier.
 
 mod drivers;
 mod recipe;
@@ -23,7 +23,7 @@ use mtaio::time::timeout;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_http::server::IdempotencyLayer;
 use mtaio_jobs::JobQueue;
-use mtaio_postgres::{PostgresJobs, PostgresNode};
+use mtaio_postgres::PostgresNode;
 use mtaio_sim::Sim;
 use mtaio_test::callers::{Callers, Visits};
 use mtaio_test::log::{Recorder, set_subscriber};
@@ -32,7 +32,7 @@ use mtaio_test::pool::{PoolSettings, Silence};
 use tower_layer::Layer;
 use tower_service::Service;
 
-use self::simulated::{Burst, Driver, Program, Setting};
+use self::simulated::{Burst, Driver, Holds, Program};
 
 const fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
@@ -87,23 +87,23 @@ async fn keep_paying(rt: &impl Runtime, node: PostgresNode, during: Duration) ->
     callers.run(rt, async |key| pay(&layer, key).await).await
 }
 
-/// Asserts that the callers of `period` are all served with the setting, and none without it.
+/// Asserts that the callers of `period` are all served with holds, and none without them.
 #[track_caller]
-fn assert_only_the_setting_serves(visits: &Visits, setting: Setting, period: Range<Duration>) {
-    match setting {
-        Setting::Off => assert_eq!(visits.arrived(period).served, 0, "it should stay jammed"),
-        Setting::On => visits.assert_served(period),
+fn assert_only_holds_serve(visits: &Visits, holds: Holds, period: Range<Duration>) {
+    match holds {
+        Holds::Off => assert_eq!(visits.arrived(period).served, 0, "it should stay jammed"),
+        Holds::On => visits.assert_served(period),
     }
 }
 
 #[test]
 fn the_idempotency_layer_is_back_two_seconds_after_an_outage_of_30_seconds() {
-    for setting in [Setting::Off, Setting::On] {
+    for holds in [Holds::Off, Holds::On] {
         Sim::run(0, async |rt| {
-            let node = setting.node(&rt, Driver::new(&rt, &default_pool(secs(1)..secs(31))), 10);
+            let node = holds.node(&rt, Driver::new(&rt, &default_pool(secs(1)..secs(31))));
             let visits = keep_paying(&rt, node, secs(42)).await;
             visits.assert_served(..ms(900));
-            assert_only_the_setting_serves(&visits, setting, secs(33)..secs(42));
+            assert_only_holds_serve(&visits, holds, secs(33)..secs(42));
 
             // The layer retries its releases until their leases end.
             rt.sleep(secs(35)).await;
@@ -117,9 +117,9 @@ fn a_jammed_pool_recovers_whenever_the_outage_ends() {
     for end in [3_000, 11_500, 12_500, 13_500, 14_500, 16_000].map(ms) {
         let pool = small_pool(Duration::ZERO..end);
         let program = Program::new(pool.clone(), [pool.jamming_callers(secs(1), end + secs(6))]);
-        for setting in [Setting::Off, Setting::On] {
-            let visits = &program.run(0, setting).visits[0];
-            assert_only_the_setting_serves(visits, setting, end + secs(3)..end + secs(6));
+        for holds in [Holds::Off, Holds::On] {
+            let visits = &program.run(0, holds).visits[0];
+            assert_only_holds_serve(visits, holds, end + secs(3)..end + secs(6));
         }
     }
 }
@@ -130,9 +130,9 @@ fn a_few_impatient_callers_do_not_keep_the_pool_jammed() {
     let most = Callers { every: ms(50), leave_after: secs(3), during: secs(20) };
     let few = Callers { every: ms(103), leave_after: ms(500), ..most };
     let program = Program::new(small_pool(secs(1)..secs(11)), [most, few]);
-    for setting in [Setting::Off, Setting::On] {
-        for visits in &program.run(0, setting).visits {
-            assert_only_the_setting_serves(visits, setting, secs(16)..secs(20));
+    for holds in [Holds::Off, Holds::On] {
+        for visits in &program.run(0, holds).visits {
+            assert_only_holds_serve(visits, holds, secs(16)..secs(20));
         }
     }
 }
@@ -147,22 +147,22 @@ fn a_smaller_pool_leaves_less_time_for_a_connect() {
         let callers = Callers { every: ms(23), leave_after: secs(1), during: secs(12) };
         let program = Program::new(pool, [callers]);
 
-        let tally = program.run(0, Setting::On).visits[0].arrived(secs(10)..);
+        let tally = program.run(0, Holds::On).visits[0].arrived(secs(10)..);
         assert_eq!(tally.served, if recovers { tally.total() } else { 0 }, "{program:?}");
     }
 }
 
 #[test]
 fn claims_recover_from_a_jam() {
-    for setting in [Setting::Off, Setting::On] {
+    for holds in [Holds::Off, Holds::On] {
         Sim::run(0, async |rt| {
             let pool = small_pool(Duration::ZERO..secs(5));
-            let node = setting.node(&rt, Driver::new(&rt, &pool), pool.size);
+            let node = holds.node(&rt, Driver::new(&rt, &pool));
             let once = Once::builder(&node, "reports").build(&rt).expect("valid settings");
 
             let callers = pool.jamming_callers(secs(2), secs(10));
             let visits = callers.run(&rt, async |id| once.claim(&id.to_string()).await).await;
-            assert_only_the_setting_serves(&visits, setting, secs(7)..secs(10));
+            assert_only_holds_serve(&visits, holds, secs(7)..secs(10));
         });
     }
 }
@@ -171,33 +171,29 @@ fn claims_recover_from_a_jam() {
 #[test]
 fn the_job_store_recovers_from_a_jam() {
     for limit in [secs(5), secs(20)] {
-        for setting in [Setting::Off, Setting::On] {
+        for holds in [Holds::Off, Holds::On] {
             Sim::run(0, async |rt| {
                 let pool = small_pool(Duration::ZERO..limit * 2);
-                let mut store = PostgresJobs::builder(Driver::new(&rt, &pool)).timeout(limit);
-                if setting == Setting::On {
-                    store = store.hold_when_jammed(pool.size);
-                }
-                let store = store.build(&rt).expect("valid settings");
+                let store = holds.jobs(&rt, Driver::new(&rt, &pool), limit);
                 let queue = JobQueue::<u32>::builder("jobs").build(&rt, store);
                 let queue = queue.expect("valid settings");
 
                 let callers = pool.jamming_callers(limit * 2, limit * 4);
                 let visits = callers.run(&rt, async |_| queue.resume().await).await;
-                assert_only_the_setting_serves(&visits, setting, limit * 3..limit * 4);
+                assert_only_holds_serve(&visits, holds, limit * 3..limit * 4);
             });
         }
     }
 }
 
 #[test]
-fn a_shared_pool_recovers_only_if_each_of_its_users_has_the_setting() {
-    for setting in [Setting::Off, Setting::On] {
+fn a_shared_pool_recovers_only_if_each_of_its_users_holds_calls() {
+    for holds in [Holds::Off, Holds::On] {
         Sim::run(0, async |rt| {
             let pool = small_pool(secs(1)..secs(6));
             let driver = Driver::new(&rt, &pool);
-            let first = Setting::On.node(&rt, driver.clone(), pool.size);
-            let second = setting.node(&rt, driver, pool.size);
+            let first = Holds::On.node(&rt, driver.clone());
+            let second = holds.node(&rt, driver);
 
             let callers = Callers { every: ms(50), leave_after: secs(1), during: secs(12) };
             let others = Callers { every: ms(51), ..callers };
@@ -206,14 +202,14 @@ fn a_shared_pool_recovers_only_if_each_of_its_users_has_the_setting() {
                 others.run(&rt, async |_| second.ping().await),
             );
             for visits in <[_; 2]>::from(visits.await) {
-                assert_only_the_setting_serves(&visits, setting, secs(9)..secs(12));
+                assert_only_holds_serve(&visits, holds, secs(9)..secs(12));
             }
         });
     }
 }
 
 #[test]
-fn a_burst_after_an_outage_succeeds_as_it_does_without_the_setting() {
+fn a_burst_after_an_outage_succeeds_as_it_does_without_holds() {
     // A connect that is swallowed keeps its slot until its caller leaves, a second later.
     let stalled = [4_000, 4_100, 4_500, 9_000].map(|at| (Silence::Stalls, ms(at)));
     let swallowed = [4_500, 5_000, 9_000].map(|at| (Silence::Swallows, ms(at)));
@@ -224,7 +220,7 @@ fn a_burst_after_an_outage_succeeds_as_it_does_without_the_setting() {
             let pool = PoolSettings { statement: ms(20), silence, ..pool };
             let burst = Some(Burst { at, calls });
             let program = Program { burst, ..Program::new(pool, [callers]) };
-            let [off, on] = [Setting::Off, Setting::On].map(|setting| program.run(0, setting));
+            let [off, on] = [Holds::Off, Holds::On].map(|holds| program.run(0, holds));
 
             assert!(on.last_held.is_some(), "the outage should start a hold");
             assert_eq!([off.burst_served, on.burst_served], [calls; 2], "{program:?}");
@@ -237,7 +233,7 @@ fn the_hold_ends_with_the_queue_so_a_later_queue_is_left_to_the_pool() {
     let pool = small_pool(Duration::ZERO..secs(3));
     let burst = Some(Burst { at: secs(6), calls: 100 });
     let callers = pool.jamming_callers(secs(1), secs(8));
-    let report = Program { burst, ..Program::new(pool, [callers]) }.run(0, Setting::On);
+    let report = Program { burst, ..Program::new(pool, [callers]) }.run(0, Holds::On);
 
     assert!(report.last_held.is_some_and(|at| at < secs(5)), "{:?}", report.last_held);
     assert_eq!(report.burst_served, 100);
@@ -249,7 +245,7 @@ fn no_call_is_held_after_the_holds_time_limit() {
     let callers = Callers { every: ms(50), leave_after: secs(1), during: ms(12_900) };
     let program = Program::new(small_pool(Duration::ZERO..secs(60)), [callers]);
 
-    let last_held = program.run(0, Setting::On).last_held.expect("there should be a hold");
+    let last_held = program.run(0, Holds::On).last_held.expect("there should be a hold");
     assert!((ms(11_900)..ms(12_100)).contains(&last_held), "{last_held:?}");
 }
 
@@ -260,22 +256,20 @@ fn a_hold_restarts_only_once_for_callers_that_wait_until_the_nodes_timeout() {
     let patient = Callers { every: ms(100), leave_after: secs(60), ..impatient };
     let program = Program::new(small_pool(Duration::ZERO..secs(60)), [impatient, patient]);
 
-    let last_held = program.run(0, Setting::On).last_held.expect("there should be a hold");
+    let last_held = program.run(0, Holds::On).last_held.expect("there should be a hold");
     assert!((ms(15_600)..ms(15_900)).contains(&last_held), "{last_held:?}");
 }
 
 #[test]
-fn nothing_is_held_without_the_setting_without_a_queue_or_while_calls_succeed() {
+fn nothing_is_held_without_holds_without_a_queue_or_while_calls_succeed() {
     let down = Duration::ZERO..secs(60);
     let callers = Callers { every: ms(50), leave_after: secs(1), during: secs(5) };
     let large = PoolSettings { size: 25, ..small_pool(down.clone()) };
     let busy = PoolSettings { statement: ms(105), ..small_pool(Duration::ZERO..Duration::ZERO) };
 
-    for (pool, setting) in
-        [(small_pool(down), Setting::Off), (large, Setting::On), (busy, Setting::On)]
-    {
+    for (pool, holds) in [(small_pool(down), Holds::Off), (large, Holds::On), (busy, Holds::On)] {
         let program = Program::new(pool, [callers]);
-        assert_eq!(program.run(0, setting).last_held, None, "{program:?}");
+        assert_eq!(program.run(0, holds).last_held, None, "{program:?}");
     }
 }
 
@@ -285,21 +279,21 @@ fn in_an_overload_more_calls_succeed_and_patient_callers_are_still_served() {
     let crowd = Callers { every: ms(12), leave_after: secs(1), during: secs(15) };
     let patient = Callers { every: ms(1_003), leave_after: secs(3), ..crowd };
     let program = Program::new(pool, [crowd, patient]);
-    let [off, on] = [Setting::Off, Setting::On].map(|setting| program.run(0, setting));
+    let [off, on] = [Holds::Off, Holds::On].map(|holds| program.run(0, holds));
 
     on.visits[1].assert_served(..);
     let [off, on] = [off, on].map(|report| report.visits[0].arrived(..).served);
-    assert!(on > 2 * off, "{on} with the setting, and {off} without");
+    assert!(on > 2 * off, "{on} with holds, and {off} without");
 }
 
 #[test]
-fn a_short_acquire_timeout_is_no_remedy_and_does_not_defeat_the_setting() {
+fn a_short_acquire_timeout_is_no_remedy_and_does_not_defeat_holds() {
     let pool = small_pool(Duration::ZERO..secs(5));
     let callers = pool.jamming_callers(secs(1), secs(10));
     let program = Program { acquire_timeout: Some(ms(500)), ..Program::new(pool, [callers]) };
-    for setting in [Setting::Off, Setting::On] {
-        let visits = &program.run(0, setting).visits[0];
-        assert_only_the_setting_serves(visits, setting, secs(7)..secs(10));
+    for holds in [Holds::Off, Holds::On] {
+        let visits = &program.run(0, holds).visits[0];
+        assert_only_holds_serve(visits, holds, secs(7)..secs(10));
     }
 }
 
@@ -307,7 +301,7 @@ fn a_short_acquire_timeout_is_no_remedy_and_does_not_defeat_the_setting() {
 fn a_held_call_that_is_no_longer_polled_does_not_keep_the_pool_jammed() {
     Sim::run(0, async |rt| {
         let pool = small_pool(Duration::ZERO..secs(5));
-        let node = Setting::On.node(&rt, Driver::new(&rt, &pool), pool.size);
+        let node = Holds::On.node(&rt, Driver::new(&rt, &pool));
         let callers = pool.jamming_callers(secs(1), secs(10));
         let mut unpolled = node.ping();
         let stop_polling = async {
@@ -321,34 +315,21 @@ fn a_held_call_that_is_no_longer_polled_does_not_keep_the_pool_jammed() {
 }
 
 #[test]
-fn holds_are_logged_once_a_minute_and_the_warning_about_unfinished_calls_names_the_setting() {
+fn holds_are_logged_once_a_minute() {
     let callers = Callers { every: ms(100), leave_after: secs(1), during: secs(100) };
     let program = Program::new(small_pool(Duration::ZERO..secs(200)), [callers]);
 
-    for (setting, holds) in [(Setting::Off, 0), (Setting::On, 2)] {
+    for (holds, warnings) in [(Holds::Off, 0), (Holds::On, 2)] {
         let log = Recorder::warnings();
         let _guard = set_subscriber(log.clone());
-        program.run(0, setting);
+        program.run(0, holds);
 
         let lines = Vec::from_iter(log.events().iter().map(|event| event.line(event.target)));
         let count = |text| lines.iter().filter(|line| line.contains(text)).count();
-        assert_eq!(count("calls are held back"), holds, "{lines:?}");
-        assert_eq!(count("pool_size=2"), holds, "{lines:?}");
-        assert_eq!(count("set `hold_when_jammed`"), 2, "{lines:?}");
+        assert_eq!(count("calls are held back"), warnings, "{lines:?}");
+        assert_eq!(count("pool_size=2"), warnings, "{lines:?}");
+        assert_eq!(count("calls keep timing out"), 2, "{lines:?}");
     }
-}
-
-#[test]
-fn a_pool_size_of_zero_is_rejected() {
-    Sim::run(0, async |rt| {
-        let pool = Driver::new(&rt, &small_pool(Duration::ZERO..Duration::ZERO));
-        let node = PostgresNode::builder(pool.clone()).hold_when_jammed(0).build(&rt).map(drop);
-        let store = PostgresJobs::builder(pool).hold_when_jammed(0).build(&rt).map(drop);
-        for result in [node, store] {
-            let error = result.expect_err("0 should be rejected").to_string();
-            assert!(error.contains("hold_when_jammed") && error.contains("at least 1"), "{error}");
-        }
-    });
 }
 
 /// An abandoned write makes the server revoke earlier ones, which then have to be resent.

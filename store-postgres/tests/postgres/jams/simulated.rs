@@ -10,8 +10,8 @@ use mtaio::cache::CacheNode;
 use mtaio::lease::Lease;
 use mtaio::time::timeout;
 use mtaio::{Runtime, RuntimeExt};
-use mtaio_postgres::PostgresNode;
 use mtaio_postgres::driver::{Connection, DriverError, Param, Pool};
+use mtaio_postgres::{PostgresJobs, PostgresNode};
 use mtaio_sim::Sim;
 use mtaio_test::callers::{Callers, Visits};
 use mtaio_test::ms;
@@ -27,6 +27,7 @@ const UNCHANGED_QUEUE: &str = r#"{"value": 0, "summary": {
 pub(super) struct Driver {
     rt: Sim,
     pool: FifoPool,
+    size: usize,
     /// Like sqlx's, it covers the connect.
     acquire_timeout: Duration,
     last_abandoned: Arc<Mutex<Option<i64>>>,
@@ -37,6 +38,7 @@ impl Driver {
         Self {
             rt: rt.clone(),
             pool: settings.build(rt),
+            size: settings.size,
             acquire_timeout: ms(30_000),
             last_abandoned: Arc::default(),
         }
@@ -59,6 +61,10 @@ impl Pool for Driver {
 
     fn discard(session: Session) {
         session.connection.close();
+    }
+
+    fn max_size(&self) -> usize {
+        self.size
     }
 }
 
@@ -90,17 +96,51 @@ impl Connection for Session {
     }
 }
 
+/// Whether calls can be held. The tests turn that off to show that their pool would stay jammed.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Setting {
+pub(super) enum Holds {
     Off,
     On,
 }
 
-impl Setting {
-    pub(super) fn node(self, rt: &impl Runtime, pool: impl Pool, size: usize) -> PostgresNode {
-        let builder = PostgresNode::builder(pool);
-        let builder = if self == Self::On { builder.hold_when_jammed(size) } else { builder };
-        builder.build(rt).expect("valid settings")
+impl Holds {
+    pub(super) fn node(self, rt: &impl Runtime, pool: impl Pool) -> PostgresNode {
+        match self {
+            Self::Off => PostgresNode::new(rt, Unlimited(pool)),
+            Self::On => PostgresNode::new(rt, pool),
+        }
+    }
+
+    pub(super) fn jobs(
+        self,
+        rt: &impl Runtime,
+        pool: impl Pool,
+        timeout: Duration,
+    ) -> PostgresJobs {
+        let store = match self {
+            Self::Off => PostgresJobs::builder(Unlimited(pool)).timeout(timeout).build(rt),
+            Self::On => PostgresJobs::builder(pool).timeout(timeout).build(rt),
+        };
+        store.expect("valid settings")
+    }
+}
+
+/// A pool that hides its size, so that it never seems to have a queue.
+struct Unlimited<P>(P);
+
+impl<P: Pool> Pool for Unlimited<P> {
+    type Connection = P::Connection;
+
+    async fn acquire(&self) -> Result<P::Connection, DriverError> {
+        self.0.acquire().await
+    }
+
+    fn discard(connection: P::Connection) {
+        P::discard(connection);
+    }
+
+    fn max_size(&self) -> usize {
+        usize::MAX
     }
 }
 
@@ -137,15 +177,15 @@ impl Program {
     }
 
     /// Panics if a call is held while the pool has no queue.
-    pub(super) fn run(&self, seed: u64, setting: Setting) -> Report {
-        Sim::run(seed, async |rt| self.run_on(&rt, setting).await)
+    pub(super) fn run(&self, seed: u64, holds: Holds) -> Report {
+        Sim::run(seed, async |rt| self.run_on(&rt, holds).await)
     }
 
-    async fn run_on(&self, rt: &Sim, setting: Setting) -> Report {
+    async fn run_on(&self, rt: &Sim, holds: Holds) -> Report {
         let mut driver = Driver::new(rt, &self.pool);
         driver.acquire_timeout = self.acquire_timeout.unwrap_or(driver.acquire_timeout);
         let pool = driver.pool.clone();
-        let node = setting.node(rt, driver, self.pool.size);
+        let node = holds.node(rt, driver);
 
         let calls = Cell::new(0);
         let get = async |_| {

@@ -1,4 +1,4 @@
-//! Random programs in virtual time, each with and without the setting.
+//! Random programs in virtual time, each with and without holds.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use mtaio_test::pool::{PoolSettings, Silence};
 use mtaio_test::{Rng, ms};
 
 use super::secs;
-use super::simulated::{Burst, Program, Report, Setting};
+use super::simulated::{Burst, Holds, Program, Report};
 
 const SEEDS: u64 = 200;
 
@@ -79,7 +79,7 @@ fn every_program_recovers_with_its_lease_and_its_burst() {
     let mut problems = Vec::new();
     for seed in 0..SEEDS {
         let program = draw(seed);
-        let [off, on] = [Setting::Off, Setting::On].map(|setting| program.run(seed, setting));
+        let [off, on] = [Holds::Off, Holds::On].map(|holds| program.run(seed, holds));
         jammed += u64::from(!has_recovered(&program, &off));
         burst_gain += on.burst_served as i64 - off.burst_served as i64;
 
@@ -95,8 +95,8 @@ fn every_program_recovers_with_its_lease_and_its_burst() {
         }
     }
 
-    println!("{jammed} of {SEEDS} programs stay down without the setting");
+    println!("{jammed} of {SEEDS} programs stay down without holds");
     assert!(problems.is_empty(), "{}", problems.join("\n"));
     assert!(burst_gain >= 0, "bursts should do no worse in total, even the earliest");
-    assert!(jammed >= SEEDS / 5, "only {jammed} programs stay down without the setting");
+    assert!(jammed >= SEEDS / 5, "only {jammed} programs stay down without holds");
 }

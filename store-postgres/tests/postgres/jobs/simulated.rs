@@ -100,6 +100,10 @@ impl Pool for Lockstep {
     }
 
     fn discard(_: Self) {}
+
+    fn max_size(&self) -> usize {
+        usize::MAX
+    }
 }
 
 impl Listener for Lockstep {

@@ -51,6 +51,10 @@ impl Pool for Network {
     }
 
     fn discard(_: Self) {}
+
+    fn max_size(&self) -> usize {
+        usize::MAX
+    }
 }
 
 impl Connection for Network {
