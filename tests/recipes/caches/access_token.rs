@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use crate::support::sweeps::assert_survives_callers;
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/components/caches.md#an-access-token", fetch_token);
+recipe!("examples/recipes/cache_access_token.rs", fetch_token);
 
 const PROVIDER: Service = Service("provider");
 const RT: Hooked<StrictTokio, Suspendable> = Hooked { rt: StrictTokio, hooks: Suspendable };

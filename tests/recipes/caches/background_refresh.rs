@@ -6,7 +6,7 @@ use crate::support::callers::impatient;
 use crate::support::sweeps::{assert_survives_bad_items, assert_survives_callers};
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/components/caches.md#background-refresh", fetch_rate);
+recipe!("examples/recipes/cache_refresh.rs", fetch_rate);
 
 const BANK: Service = Service("bank");
 

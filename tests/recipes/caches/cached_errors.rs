@@ -6,7 +6,7 @@ use tokio::time::sleep;
 use crate::support::sweeps::{assert_survives_bad_items, assert_survives_callers};
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/components/caches.md#caching-errors", fetch_profile);
+recipe!("examples/recipes/cache_errors.rs", fetch_profile);
 
 const ORIGIN: Service = Service("origin");
 

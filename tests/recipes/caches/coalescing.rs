@@ -6,7 +6,7 @@ use crate::support::callers::{leave, with_deadline};
 use crate::support::sweeps::{assert_survives_bad_items, assert_survives_callers};
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/components/caches.md#sharing-a-cache-between-tasks", load_user);
+recipe!("examples/recipes/cache_between_tasks.rs", load_user);
 
 const DATABASE: Service = Service("database");
 

@@ -6,7 +6,7 @@ use mtaio_tokio::StrictTokio;
 use crate::support::sweeps::{assert_survives_bad_items, assert_survives_callers};
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/components/caches.md#finishing-slow-loads", build_report);
+recipe!("examples/recipes/cache_slow_loads.rs", build_report);
 
 const DATABASE: Service = Service("database");
 

@@ -33,7 +33,7 @@ mod rates {
     use crate::stalls::outcomes;
     use crate::support::{MINUTE, SECOND};
 
-    recipe!("docs/components/caches.md#background-refresh", fetch_rate);
+    recipe!("examples/recipes/cache_refresh.rs", fetch_rate);
 
     async fn fetch_rate(_currency: String) -> anyhow::Result<u32> {
         call_origin().await
@@ -69,7 +69,7 @@ mod tokens {
     use crate::stalls::outcomes;
     use crate::support::{MINUTE, SECOND};
 
-    recipe!("docs/components/caches.md#an-access-token", fetch_token);
+    recipe!("examples/recipes/cache_access_token.rs", fetch_token);
 
     /// The secret is the token's expiry.
     async fn fetch_token() -> anyhow::Result<(String, Duration)> {
@@ -108,7 +108,7 @@ mod reports {
     use crate::stalls::outcomes;
     use crate::support::{MINUTE, SECOND};
 
-    recipe!("docs/components/caches.md#finishing-slow-loads", build_report);
+    recipe!("examples/recipes/cache_slow_loads.rs", build_report);
 
     async fn build_report(id: u32) -> anyhow::Result<String> {
         call_origin().await.map(|_| format!("report {id}"))
@@ -137,7 +137,7 @@ mod profiles {
     use crate::stalls::outcomes;
     use crate::support::{MINUTE, SECOND};
 
-    recipe!("docs/components/caches.md#caching-errors", fetch_profile);
+    recipe!("examples/recipes/cache_errors.rs", fetch_profile);
 
     async fn fetch_profile(id: u32) -> anyhow::Result<String> {
         call_origin().await.map(|_| format!("user {id}"))
