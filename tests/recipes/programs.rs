@@ -59,3 +59,6 @@ program!(cache_slow_loads);
 program!(cache_errors);
 program!(cache_access_token);
 program!(cache_by_size);
+program!(shared_cache_change_row);
+program!(shared_cache_stale);
+program!(shared_cache_tags);
