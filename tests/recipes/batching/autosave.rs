@@ -5,7 +5,7 @@ use tokio::time::sleep;
 use crate::support::callers::with_deadline;
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/components/debouncing.md#autosaving-documents", save);
+recipe!("examples/recipes/debouncer_autosave.rs", save);
 
 /// Its argument is the length of the text.
 const DATABASE: Service = Service("database");

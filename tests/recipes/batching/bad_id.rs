@@ -5,7 +5,7 @@ use mtaio_tokio::StrictTokio;
 use crate::support::sweeps::assert_batches_while_slow;
 use crate::support::{Fault, SECOND, Service, finish};
 
-recipe!("docs/components/batching.md#isolating-one-bad-id", query);
+recipe!("examples/recipes/batcher_bad_id.rs", query);
 
 /// Its argument is the number of ids in the query.
 const DATABASE: Service = Service("database");

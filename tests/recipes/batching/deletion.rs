@@ -10,7 +10,7 @@ use crate::support::callers::leave_at;
 use crate::support::sweeps::assert_survives_late_commits;
 use crate::support::{Fault, MINUTE, Service, finish};
 
-recipe!("docs/components/debouncing.md#deleting-a-record", save, delete);
+recipe!("examples/recipes/debouncer_delete.rs", save, delete);
 
 const SAVES: Service = Service("saves");
 const DELETES: Service = Service("deletes");

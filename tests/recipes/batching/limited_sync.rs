@@ -4,7 +4,7 @@ use tokio::time::sleep;
 
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/components/debouncing.md#limiting-the-calls", sync);
+recipe!("examples/recipes/debouncer_limit_calls.rs", sync);
 
 /// Its argument is the length of the record.
 const CRM: Service = Service("crm");
