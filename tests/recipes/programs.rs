@@ -68,3 +68,6 @@ program!(batcher_blocking_model);
 program!(debouncer_autosave);
 program!(debouncer_delete);
 program!(debouncer_limit_calls);
+program!(writer_offsets);
+program!(writer_http, "no_run");
+program!(writer_cli);

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::conditions::SINK;
 use crate::support::{Fault, MINUTE, SECOND, finish};
 
-recipe!("docs/components/background_writes.md#a-command-line-tool", upload, compile);
+recipe!("examples/recipes/writer_cli.rs", upload, compile);
 
 thread_local! {
     static RUNS: Cell<usize> = const { Cell::new(1) };
@@ -64,7 +64,7 @@ mod hung_lookup {
     use std::sync::mpsc::{Sender, channel};
     use std::sync::{Barrier, Mutex};
 
-    recipe!("docs/components/background_writes.md#a-command-line-tool", compile, upload);
+    recipe!("examples/recipes/writer_cli.rs", compile, upload);
 
     static HAS_BEGUN: Barrier = Barrier::new(2);
     static LOOKUPS: Mutex<Vec<Sender<()>>> = Mutex::new(Vec::new());

@@ -7,7 +7,7 @@ use tokio::time::{Instant, sleep};
 use super::conditions::{Recipe, SINK, assert_stored, stored};
 use crate::support::{Fault, MINUTE, SECOND, finish, tracing_subscriber};
 
-recipe!("docs/components/background_writes.md#an-http-api");
+recipe!("examples/recipes/writer_http.rs");
 
 thread_local! {
     /// The status of every response, and whether it has a `Retry-After`.

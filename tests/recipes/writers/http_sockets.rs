@@ -13,7 +13,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 
 use crate::support::{MINUTE, tracing_subscriber};
 
-recipe!("docs/components/background_writes.md#an-http-api");
+recipe!("examples/recipes/writer_http.rs");
 
 /// Keeps a proxy in the environment from getting the requests.
 mod reqwest {

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use super::conditions::{SINK, assert_stored};
 use crate::support::{Fault, MINUTE, SECOND, finish};
 
-recipe!("docs/components/background_writes.md#a-tracing-layer", log_writer, serve);
+recipe!("examples/recipes/writer_logs.rs", log_writer, serve);
 
 type Program = fn() -> BoxFuture<'static, anyhow::Result<()>>;
 

@@ -10,7 +10,7 @@ use super::conditions::{SINK, assert_stored, stored, write};
 use crate::support::callers::{leave_at, with_deadline};
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/components/background_writes.md#waiting-until-items-are-written", commit_offset);
+recipe!("examples/recipes/writer_offsets.rs", commit_offset);
 
 const BROKER: Service = Service("the broker");
 

@@ -7,7 +7,7 @@ use super::conditions::{Recipe, SINK, assert_stored, stored};
 use crate::support::callers::{impatient, leave_at, with_deadline};
 use crate::support::{Fault, MINUTE, SECOND, finish, tracing_subscriber};
 
-recipe!("docs/components/background_writes.md#billed-records-in-postgresql");
+recipe!("examples/recipes/writer_postgres.rs");
 
 /// Replaces sqlx with a table that stores `units - 1` for each row.
 mod sqlx {

@@ -14,19 +14,14 @@ use tokio::time::sleep;
 
 use crate::server::{Server, sqlx_pool};
 
-include!("guide_program.rs");
+include!("../../../../examples/recipes/writer_postgres.rs");
 
-const GUIDE: &str = include_str!("../../../../docs/components/background_writes.md");
+const PROGRAM: &str = include_str!("../../../../examples/recipes/writer_postgres.rs");
 const PATIENCE: Duration = Duration::from_secs(200);
-
-#[test]
-fn the_guide_shows_the_tested_code() {
-    assert!(GUIDE.contains(include_str!("guide_program.rs")));
-}
 
 /// Starts a server with the table that the program's comment describes.
 fn start_server() -> Server {
-    let (_, rest) = GUIDE.split_once("/// The table is `").expect("the guide should describe it");
+    let (_, rest) = PROGRAM.split_once("/// The table is `").expect("the program should say it");
     let (table, _) = rest.split_once('`').expect("the description should end");
     let server = Server::start();
     server.sql(&format!("create table {table}"));

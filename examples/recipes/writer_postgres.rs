@@ -1,3 +1,13 @@
+// Stores usage records that are billed, so a handler must acknowledge one only after its commit.
+// Concurrent requests share an insert. Each acknowledged row is stored exactly once, even if the
+// process is killed, or stops during an outage. After a 503, the client sends the same `request_id`
+// again.
+//
+// After a failover, a pool can keep dead connections. Use the options for a handler's pool from the
+// guide's page "PostgreSQL".
+//
+// It also needs `tracing-subscriber`, and `sqlx` with its `postgres` and `runtime-tokio` features.
+
 use std::time::Duration;
 
 use mtaio::queue::{BatchWriter, WriteError};
@@ -30,6 +40,10 @@ fn is_invalid(error: &sqlx::Error) -> bool {
         let routine = error.routine().unwrap_or_default(); // The message may be translated.
         let is_of_index = routine.starts_with("index_form_tuple") || routine.starts_with("_bt_");
         let code = error.code();
+        // A row whose partition doesn't exist yet counts as invalid, so create partitions ahead of
+        // time. If a trigger rejects rows with `RAISE EXCEPTION`, add the class `P0`. Otherwise,
+        // such a row blocks the writer. So does a value that is too large for an index other than a
+        // B-tree, so limit its length first.
         code.starts_with("22") || code.starts_with("23") || (code == "54000" && is_of_index)
     })
 }
