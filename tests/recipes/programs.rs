@@ -71,3 +71,6 @@ program!(debouncer_limit_calls);
 program!(writer_offsets);
 program!(writer_http, "no_run");
 program!(writer_cli);
+program!(queue_workers);
+program!(queue_retry_tasks);
+program!(queue_accept_loop);

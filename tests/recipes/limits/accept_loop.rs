@@ -8,7 +8,7 @@ use mtaio_tokio::StrictTokio;
 
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/components/queues.md#accept-loops");
+recipe!("examples/recipes/queue_accept_loop.rs");
 
 const ACCEPT: Service = Service("accept");
 
