@@ -5,7 +5,7 @@ use tokio::time::sleep;
 use crate::support::callers::leave;
 use crate::support::{SECOND, finish};
 
-recipe!("docs/components/events.md#waiting-for-a-condition");
+recipe!("examples/recipes/event_wait_for.rs");
 
 #[tokio::test(start_paused = true)]
 async fn a_count_that_is_skipped_still_ends_the_wait() {

@@ -5,7 +5,7 @@ use tokio::time::{Instant, sleep};
 use crate::support::callers::with_deadline;
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/components/events.md#slow-handlers", send_receipt);
+recipe!("examples/recipes/event_slow_handler.rs", send_receipt);
 
 const MAIL: Service = Service("mail");
 

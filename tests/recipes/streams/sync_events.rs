@@ -7,7 +7,7 @@ use tokio::time::sleep;
 
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/components/events.md#emitting-from-sync-code");
+recipe!("examples/recipes/event_from_sync_code.rs");
 
 const AUDIT_LOG: Service = Service("audit log");
 
