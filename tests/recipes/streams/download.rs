@@ -7,7 +7,7 @@ use std::future::pending;
 use futures::stream::BoxStream;
 use mtaio::time::Deadline;
 
-recipe!("docs/components/streams.md#a-download-that-resumes", get_from);
+recipe!("examples/recipes/stream_download.rs", get_from);
 
 #[derive(Clone, Copy)]
 enum Response {

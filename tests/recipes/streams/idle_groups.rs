@@ -5,7 +5,7 @@ use mtaio_tokio::Tokio;
 
 use crate::support::{Service, finish};
 
-recipe!("docs/components/streams.md#freeing-idle-groups", save);
+recipe!("examples/recipes/stream_idle_groups.rs", save);
 
 const DATABASE: Service = Service("database");
 

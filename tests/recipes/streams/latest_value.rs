@@ -2,7 +2,7 @@
 
 use crate::support::{Fault, MINUTE, SECOND, Service};
 
-recipe!("docs/components/streams.md#the-latest-value-for-a-slow-sink", send);
+recipe!("examples/recipes/stream_latest_value.rs", send);
 
 const CLIENT: Service = Service("client");
 

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/components/streams.md#a-log-consumer-that-commits-offsets", apply, commit);
+recipe!("examples/recipes/stream_log_consumer.rs", apply, commit);
 
 const DATABASE: Service = Service("database");
 const BROKER: Service = Service("broker");

@@ -8,7 +8,7 @@ use mtaio_sim::Sim;
 
 use crate::support::MINUTE;
 
-recipe!("docs/components/streams.md#a-window-per-key");
+recipe!("examples/recipes/stream_window_per_key.rs");
 
 #[test]
 fn each_sensor_keeps_its_own_window_while_the_consumer_stalls() {
