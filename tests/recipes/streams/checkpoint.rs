@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep};
 use crate::support::{Capacity, Fault, MINUTE, Service, finish, tracing_subscriber};
 
 recipe!(
-    "docs/components/pipeline_stopping.md#following-a-source-with-a-checkpoint",
+    "examples/recipes/pipeline_checkpoint.rs",
     load_checkpoint,
     count_blocks,
     fetch,

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/components/pipeline_batches.md#batches-by-weight-and-by-key", send_mail, set_aside);
+recipe!("examples/recipes/pipeline_digests.rs", send_mail, set_aside);
 
 const MAIL: Service = Service("mail");
 const DEAD_LETTERS: Service = Service("dead letters");

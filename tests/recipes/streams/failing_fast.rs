@@ -5,7 +5,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/components/pipeline_stopping.md#failing-fast", encode, upload);
+recipe!("examples/recipes/pipeline_fail_fast.rs", encode, upload);
 
 const ENCODER: Service = Service("encoder");
 const STORAGE: Service = Service("storage");

@@ -12,7 +12,7 @@ use crate::support::callers::leave;
 use crate::support::sweeps::assert_fills_batches_while_slow;
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/components/pipelines.md#an-import-that-rides-out-an-outage", insert);
+recipe!("examples/recipes/pipeline_import.rs", insert);
 
 const DATABASE: Service = Service("database");
 

@@ -7,7 +7,7 @@ use mtaio_tokio::Tokio;
 
 use crate::support::{Capacity, Fault, SECOND, Service, finish};
 
-recipe!("docs/components/pipeline_batches.md#keeping-a-slow-api-busy", read, embed, upsert);
+recipe!("examples/recipes/pipeline_ingestion.rs", read, embed, upsert);
 
 const DISK: Service = Service("disk");
 const API: Service = Service("api");

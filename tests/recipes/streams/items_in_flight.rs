@@ -6,7 +6,7 @@ use mtaio::time::Deadline;
 
 use crate::support::{Capacity, Fault, SECOND, Service, finish};
 
-recipe!("docs/components/pipelines.md#limiting-the-items-in-flight", download, append);
+recipe!("examples/recipes/pipeline_in_flight.rs", download, append);
 
 const ORIGIN: Service = Service("origin");
 const DISK: Service = Service("disk");

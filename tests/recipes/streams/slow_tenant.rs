@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use crate::support::tenants::{self, Condition, Outcome, TENANTS, Traffic};
 use crate::support::{Capacity, Fault, SECOND, Service, finish};
 
-recipe!("docs/components/pipeline_batches.md#a-slow-tenant", post);
+recipe!("examples/recipes/pipeline_slow_tenant.rs", post);
 
 const ENDPOINT: Service = Service("endpoint");
 const LINES_PER_SECOND: u64 = 200;

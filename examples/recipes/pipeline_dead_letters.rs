@@ -1,0 +1,34 @@
+// Retries a stage, and passes the items that still fail to a dead-letter sink.
+//
+// It also needs the `futures` crate.
+
+use futures::stream;
+use mtaio::error::FlattenErr;
+use mtaio::pipeline::{Letter, pipeline};
+use mtaio::policy::Retry;
+use mtaio_tokio::Tokio;
+
+async fn send(address: &'static str) -> anyhow::Result<()> {
+    anyhow::ensure!(address.contains('@'), "the mail server rejected it");
+    Ok(())
+}
+
+async fn set_aside(letter: Letter<&'static str, anyhow::Error>) -> anyhow::Result<()> {
+    eprintln!("{}: {:?}", letter.item, letter.error.map(|error| error.to_string())); // Your table.
+    Ok(())
+}
+
+#[tokio::main]
+async fn main() -> anyhow::Result<()> {
+    let rt = Tokio::current()?;
+    let retry = Retry::builder().unless_permanent().build()?; // Stops at a `GiveUp`.
+    // In an outage, every item fails, so a whole import can become dead letters while the run is
+    // `Ok`. To wait for the outage to end instead, see `pipeline_import.rs`.
+    let mailer =
+        pipeline::<anyhow::Error>().then(send).retry(&rt, retry).try_dead_letter(set_aside);
+
+    let addresses = stream::iter(["ada@example.org", "nobody"]);
+    let report = mailer.build()?.run(&rt, addresses).await.into_result().flatten_err()?;
+    assert_eq!((report.delivered, report.dead_lettered), (1, 1));
+    Ok(())
+}
