@@ -102,3 +102,5 @@ program!(pipeline_ordered_import);
 program!(pipeline_checkpoint, "no_run");
 program!(pipeline_fail_fast);
 program!(pipeline_keep_source);
+program!(runtimes_shop, "standalone_crate");
+program!(jobs_receipts, "no_run");

@@ -6,7 +6,7 @@ use super::simulated::{
 };
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, tracing_subscriber};
 
-recipe!("README.md#background-jobs", send);
+recipe!("examples/recipes/jobs_receipts.rs", send);
 
 const MAILER: Service = Service("mailer");
 

@@ -5,7 +5,7 @@ use mtaio_tokio::StrictTokio;
 use crate::support::sweeps::assert_stops_with_its_caller;
 use crate::support::{Fault, Service, finish, tracing_subscriber};
 
-recipe!("README.md#one-function-any-runtime", fetch_price);
+recipe!("examples/recipes/runtimes_shop.rs", fetch_price);
 
 const SUPPLIER: Service = Service("supplier");
 
