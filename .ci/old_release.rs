@@ -2,7 +2,8 @@
 //! against that release, and `store-postgres/tests/postgres/old_release.rs` is the test.
 //!
 //! Arguments: the database's URL, the first job id to use, and `migrate` or `keep` for the schema. It exits at the end of its
-//! input.
+//! input. With `billing` as the third argument, it runs that module's service on any store instead,
+//! until the first line of input.
 //!
 //! | input | effect |
 //! | --- | --- |
@@ -18,8 +19,12 @@
 //! | `failed: ERROR` | a call or a transaction has failed, or the lease was lost |
 //! | `stopped` | it has finished its work and released the lease |
 
+#[path = "../store-postgres/tests/postgres/old_release/billing.rs"]
+mod billing;
+
 use std::cell::Cell;
 use std::io::{Write, stdin, stdout};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 use std::{env, process, thread};
@@ -68,6 +73,12 @@ async fn main() -> Result<()> {
         let tokens = [commit.clone(), stop.clone()];
         move || read_input(tokens)
     });
+
+    if schema == "billing" {
+        billing::serve(&url, first_id.parse()?, &commit, Arc::new(say)).await?;
+        say("stopped");
+        return std::future::pending().await;
+    }
 
     let rt = Tokio::current()?;
     let listener = (url.parse::<tokio_postgres::Config>()?, tokio_postgres::NoTls);

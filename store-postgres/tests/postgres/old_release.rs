@@ -3,6 +3,9 @@
 //!
 //! `.ci/upgrade` builds that process from `.ci/old_release.rs`, which describes its input and output, and runs this test.
 
+mod billing;
+mod rollback;
+
 use std::collections::BTreeMap;
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
