@@ -22,7 +22,7 @@ async fn delete_document(
 ) -> anyhow::Result<()> {
     let deletion = delete_twice(rt.clone(), autosave.clone(), id);
     let logged = async move { deletion.await.inspect_err(|error| eprintln!("{id}: {error:#}")) };
-    // In a task, since a `DELETE` commits even if its caller leaves.
+    // In a task, since a `DELETE` commits even if its caller is cancelled.
     rt.spawn_isolated(logged).detach_on_drop().await?
 }
 
