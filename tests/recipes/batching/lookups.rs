@@ -7,7 +7,7 @@ use crate::support::callers::{impatient, with_deadline};
 use crate::support::sweeps::{assert_batches_while_slow, assert_survives_callers};
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/components/batching.md#usage", load_users);
+recipe!("docs/components/batching.md#batching", load_users);
 
 /// Its argument is the number of ids in the query.
 const DATABASE: Service = Service("database");
