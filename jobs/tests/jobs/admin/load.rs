@@ -91,7 +91,7 @@ fn ten_open_pages_add_little_to_an_application_in_an_outage() {
                 }
             };
             calls.take();
-            join(traffic, watch(&sim, &app.admin().build().unwrap(), pages)).await;
+            join(traffic, watch(&sim, &app.admin().authorize(|_| true).build().unwrap(), pages)).await;
             calls.take()
         };
         let [none, one, ten] = [calls_with(0).await, calls_with(1).await, calls_with(10).await];
@@ -141,7 +141,7 @@ fn the_running_jobs_of_a_healthy_queue_are_read_once_a_minute() {
 fn long_lists_are_read_in_part_and_less_often() {
     Sim::run(0, async |sim| {
         let calls = Calls::default();
-        let mut admin = Admin::builder();
+        let mut admin = Admin::builder().authorize(|_| true);
         for name in ["a", "b", "c", "d"] {
             let queue = JobQueue::<u32>::builder(name).build(&sim, calls.store()).unwrap();
             queue.push_all((0..6_000).map(|_| queue.push(&0).delay(HOUR))).await.unwrap();

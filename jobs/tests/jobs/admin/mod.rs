@@ -1,5 +1,6 @@
 //! The admin service. The webhook example tests it inside axum.
 
+mod access;
 mod actions;
 mod application;
 mod audit;
@@ -57,7 +58,7 @@ fn queue(rt: &impl Runtime, name: &str) -> JobQueue<String> {
 }
 
 fn admin_of(queue: &JobQueue<String>) -> AdminBuilder {
-    Admin::builder().queue(queue)
+    Admin::builder().authorize(|_| true).queue(queue)
 }
 
 /// Turns the queue's ready jobs into dead jobs, whose error is their value.

@@ -159,7 +159,7 @@ fn shared_counts_say_how_old_they_are() {
 fn the_counts_of_a_kind_are_as_old_as_its_own_reading() {
     Sim::run(0, async |rt| {
         let app = application::build(&rt, MemoryStore::new());
-        let admin = app.admin().build().unwrap();
+        let admin = app.admin().authorize(|_| true).build().unwrap();
         get(&admin, "/overview").await;
         // The overview's own copy has expired by then.
         rt.sleep(Duration::from_secs(10)).await;

@@ -19,7 +19,7 @@ use super::outage::an_outage_is_repaired;
 use super::server::serve;
 use super::stores::UNREACHABLE;
 use super::{
-    HOUR, ODD_NAMES, admin_of, encode, moving_rows, providers, questions, queue, shop, status,
+    HOUR, ODD_NAMES, access, admin_of, encode, moving_rows, providers, questions, queue, shop, status,
     views,
 };
 
@@ -47,6 +47,7 @@ fn the_page_works_in_a_browser() {
     assert_eq!(browser.take_errors(), [""; 0]);
     status::a_blocked_script_is_explained(&mut browser);
     failures_are_shown(&mut browser);
+    access::an_operator_logs_in_once(&mut browser);
 }
 
 pub(super) fn resize(browser: &mut Browser, width: u32, height: u32) {

@@ -20,7 +20,7 @@ pub(super) fn four_kinds_are_repaired_from_the_first_screen(browser: &mut Browse
     Sim::run(0, async |sim| application::have_bugs(&application::build(&sim, store.clone())).await);
     let app = application::build(&Smol::global(), store);
     block_on(application::have_an_outage(&app));
-    let (url, _server) = serve(app.admin().allow_actions().build().unwrap());
+    let (url, _server) = serve(app.admin().authorize(|_| true).allow_actions().build().unwrap());
 
     browser.open(&url);
     browser.wait_for("document.querySelectorAll('#errors tbody tr').length === 7");

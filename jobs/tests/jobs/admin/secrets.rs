@@ -64,7 +64,7 @@ fn no_text_has_the_data_of_a_job() {
         search.texts().debug(&run.until_empty().await);
         search.texts().error(&queue.status("bad").await.unwrap().into_result().unwrap_err());
 
-        let admin = Admin::builder().queue(&queue).build().unwrap();
+        let admin = Admin::builder().authorize(|_| true).queue(&queue).build().unwrap();
         for path in [
             "/",
             "/overview",
@@ -108,7 +108,7 @@ fn no_text_has_a_string_that_fails_to_decode() {
         let run = queue.run(1, async |_: Job<u32>| anyhow::Ok(()));
         search.texts().debug(&run.until_empty().await);
 
-        let admin = Admin::builder().queue(&queue).build().unwrap();
+        let admin = Admin::builder().authorize(|_| true).queue(&queue).build().unwrap();
         for path in ["/queues/hooks/jobs/old", "/queues/hooks/errors?state=dead"] {
             search.texts().add(send(&admin, Request::get(path)).await.into_body());
         }

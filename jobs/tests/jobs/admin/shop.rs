@@ -69,7 +69,7 @@ pub(super) async fn open(rt: &DynRuntime) -> Admin {
     exports.group("initech").pause_for(15 * MINUTE).await.unwrap();
     rt.sleep(Duration::from_secs(4)).await;
     let builder =
-        Admin::builder().title("Shop jobs").queue(&exports).queue(&mails).queue(&invoices);
+        Admin::builder().authorize(|_| true).title("Shop jobs").queue(&exports).queue(&mails).queue(&invoices);
     builder
         .queue(&UNREACHABLE.queue(rt, "search-index"))
         .allow_actions()

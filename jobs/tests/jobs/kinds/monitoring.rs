@@ -133,7 +133,7 @@ fn the_admin_service_lists_all_kinds_and_shows_an_action_immediately() {
         let store = MemoryStore::new();
         push(&eight_kinds(&sim, store.clone()).build().unwrap(), 1, work(0), 3).await;
         let jobs = eight_kinds(&sim, store).build().unwrap();
-        let admin = jobs.admin().allow_actions().build().unwrap();
+        let admin = jobs.admin().authorize(|_| true).allow_actions().build().unwrap();
         let before = send(&admin, Request::get("/queues")).await;
         assert!(before.contains("\"k7\"") && before.contains("\"waiting\":3"), "{before}");
         assert!(!before.contains("paused\":true"), "{before}");
@@ -170,7 +170,7 @@ fn thirty_three_kinds_with_metrics_and_an_open_admin_page_make_few_calls() {
         let jobs = register!(jobs; 8 9 10 11 12 13 14 15 16 17 18 19 20 21 22 23 24 25 26 27 28 29 30 31 32);
         let (jobs, registry) = (jobs.build().unwrap(), Registry::new());
         jobs.watch(&registry).unwrap();
-        let (admin, rt) = (jobs.admin().build().unwrap(), sim.clone());
+        let (admin, rt) = (jobs.admin().authorize(|_| true).build().unwrap(), sim.clone());
         let _workers = sim.spawn(jobs.workers(16, App::new(&sim)).into_future());
         let _page = sim.spawn(async move {
             loop {
