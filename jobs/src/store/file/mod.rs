@@ -48,6 +48,9 @@ use super::signal::Signals;
 ///
 /// # Files
 ///
+/// On Unix, a new file has mode 600, because it holds the payloads in plain text. An existing file
+/// keeps its mode.
+///
 /// Next to `jobs.db`, the store creates `jobs.db.reserve`, which sets aside 8 MiB. When the disk is
 /// full, new jobs are rejected, and the reserve shrinks so that existing jobs can finish. The
 /// reserve grows back when space is available.

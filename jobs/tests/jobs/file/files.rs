@@ -78,6 +78,22 @@ fn a_reserve_that_cannot_be_written_is_not_reported_as_a_full_disk() {
 
 #[cfg(unix)]
 #[test]
+fn a_new_file_is_private_and_an_existing_one_keeps_its_mode() {
+    use std::os::unix::fs::PermissionsExt;
+
+    let folder = Folder::new();
+    let mode_after_opening = || {
+        drop(FileStore::open(folder.file()).unwrap());
+        fs::metadata(folder.file()).unwrap().permissions().mode() & 0o777
+    };
+    assert_eq!(mode_after_opening(), 0o600);
+
+    fs::set_permissions(folder.file(), fs::Permissions::from_mode(0o640)).unwrap();
+    assert_eq!(mode_after_opening(), 0o640);
+}
+
+#[cfg(unix)]
+#[test]
 fn a_dangling_symlink_creates_its_target() {
     use std::os::unix::fs::symlink;
 
