@@ -6,6 +6,7 @@ mod admission;
 mod cancellation;
 mod dying;
 mod handler;
+mod handover;
 mod hook;
 mod job;
 mod outcome;
@@ -53,7 +54,7 @@ pub(crate) struct Attempt {
     /// The encoded history of the earlier attempts.
     history: Vec<u8>,
     was_interrupted: bool,
-    /// Whether the job was allowed to run.
+    /// Whether the job was allowed to run, so that this attempt enters its history.
     has_begun: bool,
 }
 

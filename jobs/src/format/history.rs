@@ -12,7 +12,7 @@ pub struct PastAttempt {
     pub duration: Option<Duration>,
     /// How it ended.
     pub outcome: AttemptOutcome,
-    /// The first 200 bytes of its error, if it failed.
+    /// The first 200 bytes of its error, if it failed or left the job to another release.
     pub error: Option<String>,
 }
 

@@ -7,7 +7,7 @@ use super::scan::Scan;
 use crate::queue::error_pattern::pattern_of;
 use crate::store::{JobRecord, StoreError};
 
-/// How many jobs a summary reads: twice the default `max_dead`.
+/// How many jobs a summary reads.
 const MAX_SCANNED: usize = 20_000;
 
 /// How many calls a summary makes. The pages of a group may be empty.

@@ -88,6 +88,18 @@ pub trait Codec<T>: Send + Sync + 'static {
     /// [`CodecError`] if `bytes` is not a valid encoding of a `T`.
     fn decode(&self, bytes: &[u8]) -> Result<T, CodecError>;
 
+    /// Decodes from an adapter around a JSON deserializer, so that `mtaio-jobs` can see which
+    /// fields are ignored. Other formats return `None`.
+    #[cfg(feature = "json")]
+    #[doc(hidden)]
+    fn decode_json<'de, D: serde::Deserializer<'de>>(&self, json: D) -> Option<Result<T, D::Error>>
+    where
+        Self: Sized,
+    {
+        let _ = json;
+        None
+    }
+
     /// Returns the codec ID stored in each value's envelope, which stops other codecs from decoding the value. Codecs
     /// without an ID of their own share 0.
     #[doc(hidden)]

@@ -12,7 +12,7 @@ use mtaio::cache::{Codec, CodecError, Json};
 use mtaio::time::Backoff;
 use mtaio_jobs::{FailedJob, Job, JobQueue, JobQueueBuilder};
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 
 use super::fleet::{Fleet, Process, Release, SECOND, Sweep, service};
 use super::journal::Outcome;
@@ -175,6 +175,14 @@ pub(crate) fn number_in(id: &str) -> u64 {
 pub(crate) struct Format {
     encode: Arc<Encode>,
     decode: Arc<Decode>,
+    /// `None` for a format whose fields the workers can't check, as with a codec of your own.
+    shape: Option<Shape>,
+}
+
+#[derive(Clone, Copy)]
+enum Shape {
+    WithoutField,
+    WithField,
 }
 
 type Encode = dyn Fn(Value, &mut Vec<u8>) -> Result<(), CodecError> + Send + Sync;
@@ -198,6 +206,7 @@ impl Format {
         Self {
             encode: Arc::new(move |value, bytes| codec.encode(&write(value), bytes)),
             decode: Arc::new(move |bytes| codec.decode(bytes).map(read)),
+            shape: None,
         }
     }
 
@@ -209,11 +218,12 @@ impl Format {
     }
 
     pub(crate) fn without_field() -> Self {
-        Self::json(|_| WithoutField {}, |_| None)
+        Self { shape: Some(Shape::WithoutField), ..Self::json(|_| WithoutField {}, |_| None) }
     }
 
     pub(crate) fn with_field() -> Self {
-        Self::json(|cents| WithField { cents }, |job| job.cents)
+        let format = Self::json(|cents| WithField { cents }, |job| job.cents);
+        Self { shape: Some(Shape::WithField), ..format }
     }
 }
 
@@ -224,5 +234,12 @@ impl Codec<Value> for Format {
 
     fn decode(&self, bytes: &[u8]) -> Result<Value, CodecError> {
         (self.decode)(bytes)
+    }
+
+    fn decode_json<'de, D: Deserializer<'de>>(&self, json: D) -> Option<Result<Value, D::Error>> {
+        Some(match self.shape? {
+            Shape::WithoutField => WithoutField::deserialize(json).map(|_| None),
+            Shape::WithField => WithField::deserialize(json).map(|job| job.cents),
+        })
     }
 }

@@ -2,7 +2,6 @@
 
 use mtaio::cache::Postcard;
 use mtaio_jobs::{Job, JobExt};
-use mtaio_test::log::{Recorder, set_subscriber};
 use mtaio_test::ms;
 use serde::{Deserialize, Serialize};
 
@@ -23,55 +22,31 @@ fn partial_refunds() -> App {
 }
 
 #[test]
-fn a_new_field_needs_two_deploys() {
-    payments::a_new_field_needs_two_deploys(&Sweep::in_memory());
+fn a_new_field_needs_one_deploy() {
+    payments::a_new_field_needs_one_deploy(&Sweep::in_memory());
 }
 
 #[test]
-fn a_replaced_step_needs_a_version_and_two_deploys() {
-    payments::a_replaced_step_needs_a_version_and_two_deploys(&Sweep::in_memory());
+fn a_replaced_step_needs_a_version() {
+    payments::a_replaced_step_needs_a_version(&Sweep::in_memory());
 }
 
 #[test]
-fn jobs_may_be_cancelled_once_all_instances_have_on_cancel() {
-    payments::jobs_may_be_cancelled_once_all_instances_have_on_cancel(&Sweep::in_memory());
+fn jobs_may_be_cancelled_while_on_cancel_is_deployed() {
+    payments::jobs_may_be_cancelled_while_on_cancel_is_deployed(&Sweep::in_memory());
 }
 
 #[test]
-#[expect(deprecated, reason = "programs with this setting must not get the warning")]
-fn a_main_handler_that_compensates_causes_no_warning() {
-    let app = App {
-        endpoint: payments::place_and_cancel_orders,
-        handler: payments::ship_when_in_stock,
-        settings: |queue| queue.compensate_on_cancel(),
-        ..App::new()
-    };
-    let log = Recorder::warnings();
-    let _guard = set_subscriber(log.clone());
-
-    // The main handler has run for cancelled jobs.
-    deploy(&[&app]).assert_has(Fault::Unexpected, "ship");
-    assert_eq!(payments::jobs_without_undo(&log), [0_u64; 0]);
-}
-
-#[test]
-fn a_renamed_field_must_keep_its_stored_name() {
+fn a_renamed_field_can_keep_its_stored_name() {
     #[derive(Serialize, Deserialize)]
     struct Renamed {
         #[serde(rename = "cents")]
         amount: Value,
     }
-    #[derive(Serialize, Deserialize)]
-    struct Aliased {
-        #[serde(alias = "cents")]
-        amount: Value,
-    }
     let old = partial_refunds();
     let renamed = old.storing(Format::json(|amount| Renamed { amount }, |job| job.amount));
-    let aliased = old.storing(Format::json(|amount| Aliased { amount }, |job| job.amount));
 
     deploy(&[&old, &renamed]).assert_safe();
-    deploy(&[&old, &aliased]).assert_has(Fault::Unexpected, "refund in full");
 }
 
 #[test]
@@ -88,9 +63,12 @@ fn a_field_is_removed_in_three_deploys() {
 
     deploy(&[&old, &optional, &unset, &removed]).assert_safe();
 
-    let in_one_deploy = deploy(&[&old, &removed]);
-    in_one_deploy.assert_has(Fault::Lost, "refund 500 cents");
-    in_one_deploy.assert_has(Fault::Unexpected, UNDECODABLE);
+    deploy(&[&old, &removed]).assert_has(Fault::Unexpected, UNDECODABLE);
+
+    // The jobs with the field wait, and none runs without it.
+    let waiting = deploy(&[&optional, &removed]);
+    waiting.assert_has(Fault::Lost, "refund 500 cents");
+    assert!(waiting.findings.iter().all(|finding| finding.fault == Fault::Lost));
 }
 
 #[test]
@@ -237,7 +215,7 @@ fn a_renamed_step_runs_again() {
 }
 
 #[test]
-fn a_step_that_only_some_jobs_may_run_needs_a_version_and_two_deploys() {
+fn a_step_that_only_some_jobs_may_run_needs_a_version() {
     fn order(request: Request<'_>) -> Reply<'_> {
         if request.value == Some(2) {
             request.process.expect(request.number, "insure");
@@ -257,9 +235,9 @@ fn a_step_that_only_some_jobs_may_run_needs_a_version_and_two_deploys() {
         handler: |job, process| insure_if(*job == Some(2), job, process),
         ..old.storing(Format::with_field())
     };
-    let always = App { handler: |job, process| insure_if(true, job, process), ..reads.pushing(2) };
+    let always = App { handler: |job, process| insure_if(true, job, process), ..old.pushing(2) };
 
-    deploy(&[&old, &reads, &reads.pushing(2)]).assert_safe();
+    deploy(&[&old, &reads.pushing(2)]).assert_safe();
 
     let without_version = deploy(&[&old, &always]);
     without_version.assert_has(Fault::Unexpected, "insure");

@@ -1,60 +1,40 @@
-//! The three changes that cost money if they are made in one deploy. Every job store runs them.
+//! The three changes that could cost money during a deploy. Every job store runs them.
 
 use mtaio_jobs::{Job, JobExt, JobState};
-use mtaio_test::log::{Recorder, set_subscriber};
 
 use super::app::{App, Attempt, Format, Reply, Request, Value, number_in};
 use super::fleet::{Process, SECOND, Sweep};
-use super::journal::Fault;
+use super::journal::{Fault, Finding};
 
-const UNDO_IS_MISSING: &str = "this instance has no on_cancel handler";
-
-pub(crate) fn a_new_field_needs_two_deploys(sweep: &Sweep<'_>) {
+pub(crate) fn a_new_field_needs_one_deploy(sweep: &Sweep<'_>) {
     let old = App::new();
-    let reads = old.storing(Format::with_field());
-    let writes = reads.pushing(500);
+    let writes = old.storing(Format::with_field()).pushing(500);
+    sweep.deploy_apps(&[&old, &writes]).assert_safe();
 
-    sweep.deploy_apps(&[&old, &reads, &writes]).assert_safe();
-
-    let in_one_deploy = sweep.deploy_apps(&[&old, &writes]);
-    in_one_deploy.assert_has(Fault::Unexpected, "refund in full");
-    in_one_deploy.assert_has(Fault::Lost, "refund 500 cents");
+    let ignores = old.with(|queue| queue.ignore_unknown_fields());
+    let unchecked = sweep.deploy_apps(&[&ignores, &writes]);
+    unchecked.assert_has(Fault::Unexpected, "refund in full");
+    unchecked.assert_has(Fault::Lost, "refund 500 cents");
 }
 
-pub(crate) fn a_replaced_step_needs_a_version_and_two_deploys(sweep: &Sweep<'_>) {
+pub(crate) fn a_replaced_step_needs_a_version(sweep: &Sweep<'_>) {
     let old = App { endpoint: place_order, handler: fulfill, ..App::new() };
-    let reads = old.storing(Format::with_field());
-    let writes = reads.pushing(2);
+    let writes = old.storing(Format::with_field()).pushing(2);
 
-    sweep.deploy_apps(&[&old, &reads, &writes]).assert_safe();
-    sweep.deploy_apps(&[&old, &writes]).assert_has(Fault::Repeated, "charge");
+    sweep.deploy_apps(&[&old, &writes]).assert_safe();
 }
 
-pub(crate) fn jobs_may_be_cancelled_once_all_instances_have_on_cancel(sweep: &Sweep<'_>) {
+pub(crate) fn jobs_may_be_cancelled_while_on_cancel_is_deployed(sweep: &Sweep<'_>) {
     let old = App { endpoint: place_order, handler: ship_when_in_stock, ..App::new() };
-    let undoes = App { on_cancel: Some(undo), ..old.clone() };
-    let cancels = App { endpoint: place_and_cancel_orders, ..undoes.clone() };
+    let cancels = App { endpoint: place_and_cancel_orders, on_cancel: Some(undo), ..old.clone() };
 
-    let log = Recorder::warnings();
-    let _guard = set_subscriber(log.clone());
-    sweep.deploy_apps(&[&old, &undoes, &cancels]).assert_safe();
-    assert_eq!(jobs_without_undo(&log), [0_u64; 0]);
+    sweep.deploy_apps(&[&old, &cancels]).assert_safe();
 
+    // A release without the handler discards the steps of a job that it has both run and cancelled.
     let already_cancels = App { on_cancel: None, ..cancels.clone() };
-    let while_cancelling = sweep.deploy_apps(&[&already_cancels, &cancels]);
-    while_cancelling.assert_has(Fault::Unexpected, "ship");
-
-    let named = jobs_without_undo(&log);
-    for shipped in while_cancelling.findings.iter().filter(|finding| finding.effect == "ship") {
-        assert!(named.contains(&shipped.request), "a warning should name the job: {shipped:?}");
-    }
-}
-
-/// Returns the jobs that the warning about a missing `on_cancel` has named.
-pub(crate) fn jobs_without_undo(log: &Recorder) -> Vec<u64> {
-    let mut warnings = log.events();
-    warnings.retain(|event| event.line("").contains(UNDO_IS_MISSING));
-    warnings.iter().map(|event| number_in(event.field("job").unwrap().trim_matches('"'))).collect()
+    let outcome = sweep.deploy_apps(&[&already_cancels, &cancels]);
+    let is_unrefunded = |found: &Finding| found.fault == Fault::Lost && found.effect == "refund";
+    assert!(outcome.findings.iter().all(is_unrefunded), "{:?}", outcome.findings);
 }
 
 pub(crate) fn place_order(Request { number, value, queue, process }: Request<'_>) -> Reply<'_> {

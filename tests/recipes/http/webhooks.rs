@@ -217,7 +217,8 @@ fn the_url_of_a_failed_delivery_is_neither_logged_nor_stored() {
     simulate(async || {
         let search = Search::start(&sim());
         let (queue, _workers) = start()?;
-        let admin = Admin::builder().authorize(|_| true).queue(queue.queue::<Delivery>()?).build()?;
+        let admin =
+            Admin::builder().authorize(|_| true).queue(queue.queue::<Delivery>()?).build()?;
         Service("hooks.example").start_incident(Fault::Fail);
         for (id, password) in [("refused", CANARY.to_owned()), ("invalid", format!("{CANARY}/pw"))]
         {

@@ -69,7 +69,7 @@ impl Source {
     }
 
     /// Delayed jobs are listed by due time, so retries tend to come first. The latest deaths come
-    /// last, so that limit is twice the default `max_dead`.
+    /// last, so that limit is higher.
     const fn state_and_limit(self) -> (JobState, usize) {
         match self {
             Self::Delayed => (JobState::Delayed, 5_000),

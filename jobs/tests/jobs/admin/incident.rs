@@ -18,7 +18,10 @@ const MINUTE: Duration = Duration::from_secs(60);
 /// So many queues that the overview keeps their counts for 50 s.
 pub(super) fn many_queues(rt: &Sim) -> Admin {
     let queues = (0..200).map(|number| queue(rt, &format!("queue-{number}")));
-    queues.fold(Admin::builder().authorize(|_| true), |admin, queue| admin.queue(&queue)).build().unwrap()
+    queues
+        .fold(Admin::builder().authorize(|_| true), |admin, queue| admin.queue(&queue))
+        .build()
+        .unwrap()
 }
 
 /// Both workers hang, `export-2` since two minutes ago. `export-3` has just begun to wait.

@@ -91,7 +91,8 @@ fn ten_open_pages_add_little_to_an_application_in_an_outage() {
                 }
             };
             calls.take();
-            join(traffic, watch(&sim, &app.admin().authorize(|_| true).build().unwrap(), pages)).await;
+            join(traffic, watch(&sim, &app.admin().authorize(|_| true).build().unwrap(), pages))
+                .await;
             calls.take()
         };
         let [none, one, ten] = [calls_with(0).await, calls_with(1).await, calls_with(10).await];

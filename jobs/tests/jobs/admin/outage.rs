@@ -50,7 +50,8 @@ async fn open_shop() -> Shop {
     let digest = webhooks.schedule("0 7 29 2 *", "digest", |_| 0).time_zone("Europe/Berlin");
 
     let quiet = (1..=31).map(|number| queue(&rt, &format!("kind-{number}")));
-    let admin = quiet.fold(Admin::builder().authorize(|_| true), |admin, queue| admin.queue(&queue));
+    let admin =
+        quiet.fold(Admin::builder().authorize(|_| true), |admin, queue| admin.queue(&queue));
     let admin = admin.queue(&webhooks).queue(&mails).allow_actions().build().unwrap();
     Shop { admin, mails, webhooks, _digest: digest.overlap(Overlap::Skip).start().unwrap() }
 }

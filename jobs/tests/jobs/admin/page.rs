@@ -19,8 +19,8 @@ use super::outage::an_outage_is_repaired;
 use super::server::serve;
 use super::stores::UNREACHABLE;
 use super::{
-    HOUR, ODD_NAMES, access, admin_of, encode, moving_rows, providers, questions, queue, shop, status,
-    views,
+    HOUR, ODD_NAMES, access, admin_of, encode, moving_rows, providers, questions, queue, shop,
+    status, views,
 };
 
 const MARKUP: &str = "<b>bold</b></script><img src=x onerror=\"window.injected=1\">";

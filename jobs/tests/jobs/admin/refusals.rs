@@ -33,14 +33,11 @@ fn an_action_without_filters_rejects_them() {
 }
 
 /// Returns a queue whose job `1` was charged and cancelled, and has died before its refund.
-#[allow(deprecated, reason = "the stored job is the same as with `on_cancel`")]
 pub(super) async fn dead_compensation(rt: &impl Runtime) -> JobQueue<String> {
-    let orders = JobQueue::builder("orders").compensate_on_cancel();
+    let refund = async |_: Job<String>| Err::<(), _>(GiveUp::new("the refund failed"));
+    let orders = JobQueue::builder("orders").on_cancel(refund);
     let orders = orders.build(rt, MemoryStore::new()).unwrap();
     let fulfill = async |job: Job<String>| -> anyhow::Result<()> {
-        if job.is_cancelled() {
-            return Err(GiveUp::new("the refund failed").into());
-        }
         job.step("charge", async |_| anyhow::Ok(1)).await?;
         Err(GiveUp::new("out of stock").into())
     };

@@ -68,8 +68,12 @@ pub(super) async fn open(rt: &DynRuntime) -> Admin {
     invoices.pause().await.unwrap();
     exports.group("initech").pause_for(15 * MINUTE).await.unwrap();
     rt.sleep(Duration::from_secs(4)).await;
-    let builder =
-        Admin::builder().authorize(|_| true).title("Shop jobs").queue(&exports).queue(&mails).queue(&invoices);
+    let builder = Admin::builder()
+        .authorize(|_| true)
+        .title("Shop jobs")
+        .queue(&exports)
+        .queue(&mails)
+        .queue(&invoices);
     builder
         .queue(&UNREACHABLE.queue(rt, "search-index"))
         .allow_actions()

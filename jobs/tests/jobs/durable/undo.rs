@@ -132,7 +132,11 @@ fn a_dead_undo_fails_the_drain_and_the_admin_service_does_not_restart_it() -> Re
         let error = jobs.drain(Notes::default()).await.unwrap_err();
         assert_eq!(error.to_string(), "the order job \"broken\" failed: no refund");
 
-        let mut admin = Admin::builder().authorize(|_| true).queue(jobs.queue::<Order>()?).allow_actions().build()?;
+        let mut admin = Admin::builder()
+            .authorize(|_| true)
+            .queue(jobs.queue::<Order>()?)
+            .allow_actions()
+            .build()?;
         let request = Request::post("/queues/order/jobs/broken/restart");
         let response =
             admin.call(request.header("content-type", "application/json").body(())?).await?;

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use mtaio_jobs::store::{Command, DelayReason, End, NewJob, Replace};
-use mtaio_jobs::{FileStore, JobQueueBuilder, JobState};
+use mtaio_jobs::{FileStore, Job, JobState};
 use mtaio_runtime::Runtime;
 use redb::{Database, ReadableTable, TableDefinition};
 
@@ -204,12 +204,12 @@ fn a_successor_that_an_older_release_has_postponed_does_not_run_early() {
 }
 
 #[test]
-#[expect(deprecated, reason = "`compensate_on_cancel` has to keep working")]
 fn recovery_keeps_jobs_that_compensate() {
     let folder = Folder::new();
     mtaio_tokio::block_on(async |rt| {
         let store = FileStore::open(folder.file()).unwrap();
-        let queue = Direct::with(&rt, store, JobQueueBuilder::compensate_on_cancel);
+        let undo = async |_: Job<String>| anyhow::Ok(());
+        let queue = Direct::with(&rt, store, |queue| queue.on_cancel(undo));
         let running = queue.begin(keyed("running")).await;
         let sleeping = queue.begin(job("sleeping")).await;
         queue.push([keyed("behind")]).await;

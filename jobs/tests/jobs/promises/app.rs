@@ -58,7 +58,6 @@ impl App {
     }
 
     /// Applies the settings of the workers.
-    #[expect(deprecated, reason = "`compensate_on_cancel` has to keep working")]
     pub(super) fn configure<T>(&self, queue: JobQueueBuilder<T>) -> JobQueueBuilder<T> {
         let settings = self.settings();
         let mut queue = queue
@@ -85,7 +84,7 @@ impl App {
         if let Some(jobs) = settings.max_running_per_group {
             queue = queue.max_running_per_group(jobs);
         }
-        if settings.compensates { queue.compensate_on_cancel() } else { queue }
+        queue
     }
 
     pub(super) fn on_dead<T: Borrow<Task>>(&self, job: &FailedJob<T>, process: usize) {

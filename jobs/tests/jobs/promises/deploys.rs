@@ -14,7 +14,7 @@ use mtaio_sim::net::{Host, Net};
 use super::Connect;
 use super::app::App;
 use super::generator::{CRON, Dice, Mode, Task, Token, ms, secs};
-use super::handler::{Context, handle};
+use super::handler::{Context, compensate, handle};
 use super::history::{Exit, Report};
 use super::hooks;
 use super::kinds::{KINDS, Other};
@@ -128,7 +128,11 @@ impl Service {
 
     async fn run_queue(&self) -> RunReport {
         let (app, process, settings) = (self.app.clone(), self.number, self.app.settings());
-        let queue = self.app.configure(JobQueue::builder(KINDS[0]));
+        let mut queue = self.app.configure(JobQueue::builder(KINDS[0]));
+        if settings.compensates {
+            let context = self.context(Vec::new());
+            queue = queue.on_cancel(move |job: Job<Task>| compensate(job, context.clone()));
+        }
         let queue = queue.on_dead(async move |job: FailedJob<Task>| {
             app.on_dead(&job, process);
             anyhow::Ok(())
@@ -144,7 +148,7 @@ impl Service {
 
     async fn run_jobs(&self) -> RunReport {
         let app = self.app.clone();
-        let jobs = Jobs::builder(&self.host, Arc::clone(&self.store))
+        let mut jobs = Jobs::builder(&self.host, Arc::clone(&self.store))
             .before_push(hooks::before_push)
             .around_attempt(move |attempt| hooks::around_attempt(app.clone(), attempt))
             .defaults(|queue| self.app.configure(queue))
@@ -152,6 +156,9 @@ impl Service {
             .register(handle::<Other>)
             .on_dead(on_dead::<Task>)
             .on_dead(on_dead::<Other>);
+        if self.app.settings().compensates {
+            jobs = jobs.on_cancel(compensate::<Task>).on_cancel(compensate::<Other>);
+        }
         let jobs = jobs.build().unwrap();
         let queues = vec![
             info_of(jobs.queue().unwrap(), &EMPTY),

@@ -184,7 +184,8 @@ pub(super) enum Failure {
     Hang,
 }
 
-/// How a handler compensates: it runs a step, and returns `Ok` or `JobError::Cancelled`.
+/// How a main handler undoes its work: it runs a step, and returns `Ok` or `JobError::Cancelled`.
+/// An `on_cancel` handler uses only `failures`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(super) struct Undo {
     /// Whether it calls `is_cancelled` at its start, and not only after an error.
@@ -208,8 +209,10 @@ impl Task {
     }
 }
 
+pub(super) const LONGEST_STEP: Duration = secs(1);
+
 fn actions(dice: &mut Dice) -> Vec<Action> {
-    let (short, long) = (dice.time(secs(1)), dice.time(secs(6)));
+    let (short, long) = (dice.time(LONGEST_STEP), dice.time(secs(6)));
     let times = dice.pick(&[1, 1, 2, 3]);
     let action = match dice.below(20) {
         0..2 => Action::Work(short),
@@ -217,7 +220,7 @@ fn actions(dice: &mut Dice) -> Vec<Action> {
         2 => Action::Work(long),
         3..6 => Action::Step(short),
         6 => Action::FailingStep(times),
-        7..9 => Action::ConcurrentSteps(short, dice.time(secs(1))),
+        7..9 => Action::ConcurrentSteps(short, dice.time(LONGEST_STEP)),
         9..11 => Action::Sleep(long),
         11 => return vec![Action::Race(secs(1)), Action::Sleep(long)],
         12 => Action::Checkpoints(times as u64),

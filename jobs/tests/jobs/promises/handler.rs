@@ -36,12 +36,17 @@ pub(super) async fn handle<T: Borrow<Task> + Sync>(
 ) -> Result<()> {
     let mut run = Run::begin(&job, &context);
     let result = run.perform_or_undo().await;
-    run.end = match &result {
-        Ok(()) => End::Ok,
-        Err(error) if is_cancellation(error) => End::Cancelled,
-        Err(_) => run.end_of_error(),
-    };
-    result
+    run.finish(result)
+}
+
+/// The `on_cancel` handler.
+pub(super) async fn compensate<T: Borrow<Task> + Sync>(
+    job: Job<T>,
+    context: Arc<Context>,
+) -> Result<()> {
+    let mut run = Run::begin(&job, &context);
+    let result = run.undo(run.task.undo.map_or(0, |undo| undo.failures)).await;
+    run.finish(result)
 }
 
 fn is_cancellation(error: &anyhow::Error) -> bool {
@@ -70,6 +75,15 @@ impl<'a, T: Borrow<Task> + Sync> Run<'a, T> {
         let attempts = &mut history.job(task.token).attempts;
         attempts.push(Attempt { process, fence, age, span, notes: Vec::new(), end });
         Self { job, task, context, index: attempts.len() - 1, end }
+    }
+
+    fn finish(&mut self, result: Result<()>) -> Result<()> {
+        self.end = match &result {
+            Ok(()) => End::Ok,
+            Err(error) if is_cancellation(error) => End::Cancelled,
+            Err(_) => self.end_of_error(),
+        };
+        result
     }
 
     fn note(&self, note: Note) {
@@ -114,12 +128,15 @@ impl<'a, T: Borrow<Task> + Sync> Run<'a, T> {
         }
     }
 
+    /// Without `on_cancel`, the main handler may undo its own steps.
     async fn perform_or_undo(&self) -> Result<()> {
-        match self.task.undo {
+        match self.task.undo.filter(|_| !self.context.app.settings().compensates) {
             None => self.perform_all().await,
-            Some(undo) if undo.asks_first && self.job.is_cancelled() => self.undo(undo).await,
+            Some(undo) if undo.asks_first && self.job.is_cancelled() => self.clean_up(undo).await,
             Some(undo) => match self.perform_all().await {
-                Err(_) if !self.has_committed() && self.job.is_cancelled() => self.undo(undo).await,
+                Err(_) if !self.has_committed() && self.job.is_cancelled() => {
+                    self.clean_up(undo).await
+                }
                 result => result,
             },
         }
@@ -133,11 +150,15 @@ impl<'a, T: Borrow<Task> + Sync> Run<'a, T> {
         Ok(())
     }
 
-    async fn undo(&self, undo: Undo) -> Result<()> {
+    async fn clean_up(&self, undo: Undo) -> Result<()> {
+        self.undo(undo.failures).await?;
+        if undo.returns_ok { Ok(()) } else { Err(JobError::Cancelled.into()) }
+    }
+
+    async fn undo(&self, failures: usize) -> Result<()> {
         self.note(Note::Undoes);
         self.job.set_result(&self.task.token)?;
-        self.step("undo", ms(200), (UNDO, undo.failures)).await?;
-        if undo.returns_ok { Ok(()) } else { Err(JobError::Cancelled.into()) }
+        self.step("undo", ms(200), (UNDO, failures)).await
     }
 
     async fn perform(&self, index: usize, action: Action) -> Result<()> {

@@ -11,3 +11,4 @@ mod payloads;
 mod pushes;
 mod rejected;
 mod retention;
+mod unknown_fields;

@@ -87,7 +87,11 @@ fn with_retention_only_an_explicit_limit_rejects_pushes() {
         plain.run(256, give_up).until_idle().await.into_result().unwrap();
 
         let retaining = builder("tests").remove_dead_after(MINUTE);
-        assert!(plain.push(&value).await.unwrap_err().is_full());
+        assert!(plain.push(&value).await.unwrap().is_new, "the default limit should be higher");
+        let limit =
+            |queue: JobQueue<String>| queue.push(&value).into_new_job().unwrap().0.max_dead();
+        assert_eq!(limit(plain), 1_000_000);
+        assert!(limit(queue(retaining.clone())) > 1_000_000);
         assert!(queue(retaining.clone().max_dead(5)).push(&value).await.unwrap_err().is_full());
         assert!(queue(retaining).push(&value).await.unwrap().is_new);
     });

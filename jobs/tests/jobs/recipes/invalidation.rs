@@ -26,7 +26,7 @@ struct App {
 fn open(rt: &Sim, node: &FaultNode<MemoryNode>, divisor: u32) -> Result<Arc<App>> {
     let divisor = u64::from(divisor);
     let jobs = Jobs::builder(rt, MemoryStore::new())
-        .defaults(move |queue| queue.max_jobs(1_000_000 / divisor).max_dead(10_000 / divisor));
+        .defaults(move |queue| queue.max_jobs(1_000_000 / divisor).max_dead(1_000_000 / divisor));
     let shared = DistributedCache::builder()
         .namespace("mtaio")
         .node("cache", node.clone())

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use mtaio::CancellationToken;
 use mtaio::pipeline::{Batch, Parallel, pipeline};
-use mtaio_jobs::{Job, RetryAfter};
+use mtaio_jobs::{Job, JobError, JobExt, RetryAfter};
 use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_test::{eventually, in_virtual_time, on_every_runtime};
 
@@ -103,6 +103,36 @@ async fn a_failed_batch_retries_its_jobs<R: Runtime>(rt: R) {
     }
 }
 
+async fn one_cancelled_job_does_not_cancel_its_batch<R: Runtime>(rt: R) {
+    for queue in queues(&rt) {
+        push(&queue, &["a", "b", "c"]).await;
+        let (stop, notes) = (CancellationToken::new(), Notes::default());
+        let send = {
+            let (queue, stop, notes) = (queue.clone(), stop.clone(), notes.clone());
+            async move |jobs: Vec<Text>| {
+                if let Some(first) = jobs.iter().find(|job| job.as_str() == "a") {
+                    queue.cancel(first.id()).await?;
+                    first.cancelled().await;
+                    return Err(JobError::Cancelled);
+                }
+                jobs.iter().for_each(|job| notes.add(job.as_str()));
+                if notes.len() == 2 {
+                    stop.cancel();
+                }
+                Ok(())
+            }
+        };
+        let batch = Batch::size(3).within(Duration::from_millis(50));
+        let batches = pipeline::<JobError>().batch(batch, send).build().unwrap();
+
+        let serving = batches.serve(&rt, &queue).until(&stop).into_future();
+        let _ = mtaio::time::timeout(&rt, Duration::from_secs(60), serving).await;
+        let mut sent = notes.all();
+        sent.sort();
+        assert_eq!(sent, ["b", "c"]);
+    }
+}
+
 async fn a_stage_can_ask_for_a_pause<R: Runtime>(rt: R) {
     for queue in queues(&rt) {
         push(&queue, &["a"]).await;
@@ -136,4 +166,8 @@ on_every_runtime!(
     a_stop_gives_jobs_back,
 );
 
-in_virtual_time!(seeds = 10; a_failed_batch_retries_its_jobs);
+in_virtual_time!(
+    seeds = 10;
+    a_failed_batch_retries_its_jobs,
+    one_cancelled_job_does_not_cancel_its_batch,
+);

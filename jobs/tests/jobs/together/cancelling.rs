@@ -5,7 +5,7 @@ use futures_util::FutureExt;
 use futures_util::future::join;
 use mtaio::CancellationToken;
 use mtaio::pipeline::pipeline;
-use mtaio_jobs::{Job, JobError, JobExt, JobQueue, JobQueueBuilder, JobState};
+use mtaio_jobs::{Job, JobError, JobExt, JobQueue, JobState, UndoExt};
 
 use super::{Handled, MILLISECOND, MINUTE, SECOND, World, final_state, push};
 
@@ -104,33 +104,49 @@ pub(crate) async fn a_handler_that_has_seen_the_cancellation_can_run_steps(w: &W
     assert_eq!(w.notes(), ["undo"]);
 }
 
-/// The handler of the guide. A refund takes longer than the grace period, and fails for the job `broken`.
-async fn fulfill(w: &World, job: Job<String>) -> anyhow::Result<()> {
-    let charge = step(w, &job, "charge", 1).await?;
-    let shipping = async {
-        job.sleep("cooling-off", 10 * MINUTE).await?;
-        step(w, &job, "ship", 1).await
+pub(crate) async fn a_handler_without_on_cancel_can_cancel_its_job(w: &World) {
+    let handler = |job: Job<String>| {
+        async move {
+            step(w, &job, "check the stock", 1).await?;
+            bail!(JobError::Cancelled)
+        }
+        .boxed()
     };
-    let shipped = shipping.await;
-    if shipped.is_err() && job.is_cancelled() {
-        let refund = async |_| {
-            w.effect(&format!("refund {charge}"), 20).await?;
-            anyhow::ensure!(*job != "broken", "no refund");
-            Ok(())
-        };
-        job.step("refund", refund).await?;
-    }
-    shipped?;
+    let queue = w.queue(|queue| queue);
+    push(&queue, "order").await;
+    let report = w.beside(&queue, 1, &handler, w.sleep(MINUTE)).await;
+
+    assert_eq!(queue.status("order").await.unwrap().state, JobState::Cancelled);
+    assert_eq!((report.cancelled, report.failed), (1, 0));
+    assert_eq!(w.notes(), ["check the stock"]);
+}
+
+async fn fulfill(w: &World, job: Job<String>) -> anyhow::Result<()> {
+    step(w, &job, "charge", 1).await?;
+    job.sleep("cooling-off", 10 * MINUTE).await?;
+    step(w, &job, "ship", 1).await?;
     Ok(())
 }
 
-#[expect(deprecated, reason = "`compensate_on_cancel` has to keep working")]
-const fn compensating(queue: JobQueueBuilder<String>) -> JobQueueBuilder<String> {
-    queue.compensate_on_cancel().max_attempts(3).max_age(SECOND)
+/// A refund takes longer than the grace period, and fails for the job `broken`.
+fn compensating(w: &World) -> JobQueue<String> {
+    let world = w.clone();
+    let undo = async move |job: Job<String>| {
+        let Some(charge) = job.stored::<String>("charge")? else { return anyhow::Ok(()) };
+        let name = format!("refund {charge}");
+        let is_broken = *job == "broken";
+        let refund = |_| async {
+            world.effect(&name, 20).await?;
+            anyhow::ensure!(!is_broken, "no refund");
+            Ok(())
+        };
+        Ok(job.step("refund", refund).await?)
+    };
+    w.queue(|queue| queue.on_cancel(undo).max_attempts(3).max_age(SECOND))
 }
 
 pub(crate) async fn a_sleeping_job_compensates_whoever_cancels_it(w: &World) {
-    let (queue, admin) = (w.queue(compensating), w.queue(|queue| queue));
+    let (queue, admin) = (compensating(w), w.queue(|queue| queue));
     queue.push(&String::new()).id("order").key("ada").await.unwrap();
     let test = async {
         w.sleep(MINUTE).await;
@@ -145,7 +161,7 @@ pub(crate) async fn a_sleeping_job_compensates_whoever_cancels_it(w: &World) {
 }
 
 pub(crate) async fn a_compensation_is_retried_until_it_is_dead(w: &World) {
-    let queue = w.queue(compensating);
+    let queue = compensating(w);
     push(&queue, "broken").await;
     let test = async {
         w.sleep(MINUTE).await;
@@ -158,7 +174,7 @@ pub(crate) async fn a_compensation_is_retried_until_it_is_dead(w: &World) {
 }
 
 pub(crate) async fn a_compensation_survives_a_drain(w: &World) {
-    let (queue, handler) = (w.queue(compensating), |job| fulfill(w, job).boxed());
+    let (queue, handler) = (compensating(w), |job| fulfill(w, job).boxed());
     push(&queue, "order").await;
     let until_the_refund = async {
         w.sleep(MINUTE).await;
@@ -171,26 +187,21 @@ pub(crate) async fn a_compensation_survives_a_drain(w: &World) {
     assert_eq!(w.notes(), ["charge", "refund charge 1", "refund charge 1"]);
 }
 
-pub(crate) async fn a_job_that_has_compensated_does_not_succeed(w: &World) {
+pub(crate) async fn a_job_that_has_seen_its_cancellation_does_not_succeed(w: &World) {
     let handler = |job: Job<String>| {
         async move {
             step(w, &job, "charge", 1).await?;
-            step(w, &job, if job.is_cancelled() { "refund" } else { "ship" }, 1).await?;
+            job.cancelled().await;
             Ok(())
         }
         .boxed()
     };
-    assert_eq!(cancel_early(w, &w.queue(compensating), &handler).await, JobState::Cancelled);
-    assert_eq!(w.notes(), ["charge", "refund"]);
-}
-
-pub(crate) async fn a_job_with_no_step_to_compensate_can_still_succeed(w: &World) {
-    let handler = |job: Job<String>| job.cancelled().map(Ok).boxed();
-    assert_eq!(cancel_early(w, &w.queue(compensating), &handler).await, JobState::Succeeded);
+    assert_eq!(cancel_early(w, &compensating(w), &handler).await, JobState::Cancelled);
+    assert_eq!(w.notes(), ["charge", "refund charge 1"]);
 }
 
 pub(crate) async fn a_removed_job_does_not_compensate(w: &World) {
-    let queue = w.queue(compensating);
+    let queue = compensating(w);
     push(&queue, "order").await;
     let test = async {
         w.sleep(MINUTE).await;
@@ -203,16 +214,13 @@ pub(crate) async fn a_removed_job_does_not_compensate(w: &World) {
 }
 
 pub(crate) async fn a_compensation_past_max_age_snoozes_until_its_attempts_run_out(w: &World) {
-    let queue = w.queue(compensating);
-    let handler = |job: Job<String>| {
-        async move {
-            if job.sleep("cooling-off", 10 * MINUTE).await.is_err() {
-                w.note("busy");
-            }
-            Err(job.snooze(SECOND).into())
-        }
-        .boxed()
+    let world = w.clone();
+    let undo = async move |job: Job<String>| {
+        world.note("busy");
+        Err::<(), _>(job.snooze(SECOND))
     };
+    let queue = w.queue(|queue| queue.on_cancel(undo).max_attempts(3).max_age(SECOND));
+    let handler = |job| fulfill(w, job).boxed();
     push(&queue, "order").await;
     let test = async {
         w.sleep(MINUTE).await;
@@ -220,11 +228,11 @@ pub(crate) async fn a_compensation_past_max_age_snoozes_until_its_attempts_run_o
         assert_eq!(final_state(&queue, "order").await, JobState::Dead);
     };
     w.beside(&queue, 1, &handler, test).await;
-    assert_eq!(w.notes(), ["busy", "busy", "busy", "dead"]);
+    assert_eq!(w.notes(), ["charge", "busy", "busy", "busy", "dead with charge 1"]);
 }
 
 pub(crate) async fn a_pipeline_that_skips_errors_ends_a_compensation_as_cancelled(w: &World) {
-    let (queue, stop) = (w.queue(compensating), CancellationToken::new());
+    let (queue, stop) = (compensating(w), CancellationToken::new());
     let nap = |job: Job<String>| job.sleep("nap", 10 * MINUTE);
     let stages = pipeline::<JobError>().then(nap).skip().build().unwrap();
     push(&queue, "order").await;

@@ -32,8 +32,8 @@ macro_rules! run_together {
             cancelling::a_sleeping_job_compensates_whoever_cancels_it
             cancelling::a_compensation_is_retried_until_it_is_dead
             cancelling::a_compensation_survives_a_drain
-            cancelling::a_job_that_has_compensated_does_not_succeed
-            cancelling::a_job_with_no_step_to_compensate_can_still_succeed
+            cancelling::a_job_that_has_seen_its_cancellation_does_not_succeed
+            cancelling::a_handler_without_on_cancel_can_cancel_its_job
             cancelling::a_removed_job_does_not_compensate
             cancelling::a_compensation_past_max_age_snoozes_until_its_attempts_run_out
             cancelling::a_pipeline_that_skips_errors_ends_a_compensation_as_cancelled
@@ -54,7 +54,7 @@ macro_rules! run_together {
             races::a_sleep_that_lost_its_race_does_not_keep_the_job_awake
             races::a_loop_of_sleeps_beats_its_deadline_again
             races::running_now_ends_only_the_earliest_sleep
-            races::a_cancellation_stops_a_branch_that_replays_its_sleeps
+            races::a_cancellation_stops_a_branch_between_its_sleeps
             replacing::a_replacement_has_its_own_step_keys_and_age
             replacing::a_corrected_value_takes_over_from_a_failing_job
             replacing::a_successor_takes_over_from_a_snoozing_job
@@ -79,7 +79,9 @@ macro_rules! run_together {
             undoing::an_undo_that_returns_cancelled_has_failed
             undoing::an_undo_step_with_the_name_of_a_main_step_fails
             undoing::a_dead_undo_can_be_retried_but_not_restarted
-            undoing::on_cancel_takes_over_from_compensate_on_cancel
+            undoing::a_worker_without_on_cancel_leaves_the_job_to_one_that_has_it
+            undoing::an_undo_that_no_worker_has_dies_after_an_hour_and_can_be_retried
+            undoing::a_job_that_its_main_handler_has_half_undone_dies_and_says_why
             undoing::a_job_in_a_pipeline_is_undone
             waking::ending_a_snooze_ends_no_other_delay
             waking::statuses_keep_the_order_of_their_ids

@@ -88,9 +88,8 @@ pub(crate) async fn running_now_ends_only_the_earliest_sleep(w: &World) {
     assert_eq!(queue.status("order").await.unwrap().state, JobState::Succeeded);
 }
 
-#[expect(deprecated, reason = "`compensate_on_cancel` has to keep working")]
-pub(crate) async fn a_cancellation_stops_a_branch_that_replays_its_sleeps(w: &World) {
-    let queue = w.queue(|queue| queue.compensate_on_cancel());
+pub(crate) async fn a_cancellation_stops_a_branch_between_its_sleeps(w: &World) {
+    let queue = w.queue(|queue| queue.on_cancel(async |_: Job<String>| anyhow::Ok(())));
     let handler = |job: Job<String>| {
         async move {
             let shipping = async {

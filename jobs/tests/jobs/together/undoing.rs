@@ -1,6 +1,6 @@
 //! `on_cancel`. The test of the promises covers the shapes of handlers, and crashes.
 
-use anyhow::{bail, ensure};
+use anyhow::ensure;
 use futures_util::future::join;
 use futures_util::{FutureExt, StreamExt, stream};
 use mtaio::CancellationToken;
@@ -129,38 +129,76 @@ pub(crate) async fn a_dead_undo_can_be_retried_but_not_restarted(w: &World) {
     assert_eq!(w.notes(), ["charge", "refund charge 1", dead, dead]);
 }
 
-#[expect(deprecated, reason = "it tests the upgrade")]
-pub(crate) async fn on_cancel_takes_over_from_compensate_on_cancel(w: &World) {
-    let old = w.queue(JobQueueBuilder::compensate_on_cancel);
-    let old_handler = |job: Job<String>| {
+/// Leaves the job `order` charged two hours ago, and just cancelled.
+async fn charge_and_cancel(w: &World, queue: &JobQueue<String>) {
+    let charge = |job: Job<String>| {
         async move {
             job.step("charge", |_| w.effect("charge", 1)).await?;
-            if job.sleep("cooling-off", 10 * MINUTE).await.is_err() {
-                job.step("refund", |_| w.effect("old refund", 1)).await?;
-            }
-            bail!("no mail")
+            Ok(job.sleep("cooling-off", 1_000 * MINUTE).await?)
         }
         .boxed()
     };
-    let prepare = async {
-        push(&old, "asleep").await;
-        push(&old, "half undone").await;
-        w.sleep(10 * SECOND).await;
-        old.cancel("half undone").await.unwrap();
-        w.sleep(8 * SECOND).await;
-    };
-    w.beside(&old, 1, &old_handler, prepare).await;
+    push(queue, "order").await;
+    w.beside(queue, 1, &charge, w.sleep(5 * SECOND)).await;
+    w.sleep(120 * MINUTE).await;
+    assert!(queue.cancel("order").await.unwrap());
+}
 
-    let both = w.queue(|queue| with_undo(w, queue).compensate_on_cancel());
-    let test = async { assert_eq!(final_state(&both, "half undone").await, JobState::Cancelled) };
-    w.beside(&both, 1, &old_handler, test).await;
-    assert_eq!(w.notes(), ["charge", "charge", "old refund", "mail"]);
+fn ship(w: &World) -> Handled<'_> {
+    w.effect("ship", 1).map(|shipped| shipped.map(drop)).boxed()
+}
 
-    old.cancel("asleep").await.unwrap();
+pub(crate) async fn a_worker_without_on_cancel_leaves_the_job_to_one_that_has_it(w: &World) {
+    let old = w.queue(|queue| queue.max_attempts(1));
     let new = w.queue(|queue| with_undo(w, queue));
-    let test = async { assert_eq!(final_state(&new, "asleep").await, JobState::Cancelled) };
-    w.beside(&new, 1, &old_handler, test).await;
-    assert_eq!(w.notes()[4..], ["refund charge 1", "mail"]);
+    charge_and_cancel(w, &new).await;
+
+    let report = w.beside(&old, 1, &|_| ship(w), w.sleep(MINUTE)).await;
+    assert_eq!(w.notes(), ["charge"]);
+    assert_eq!((report.failed, report.given_up), (0, 0));
+
+    let test = async { assert_eq!(final_state(&new, "order").await, JobState::Cancelled) };
+    w.beside(&new, 1, &|_| ship(w), test).await;
+    assert_eq!(w.notes(), ["charge", "refund charge 1", "mail"]);
+}
+
+pub(crate) async fn an_undo_that_no_worker_has_dies_after_an_hour_and_can_be_retried(w: &World) {
+    let old = w.queue(|queue| queue.max_attempts(12));
+    let new = w.queue(|queue| with_undo(w, queue));
+    charge_and_cancel(w, &new).await;
+
+    let test = async {
+        w.sleep(59 * MINUTE).await;
+        assert_eq!(old.status("order").await.unwrap().last_error, None);
+        w.sleep(11 * MINUTE).await;
+    };
+    w.beside(&old, 1, &|_| ship(w), test).await;
+    let status = old.status("order").await.unwrap();
+    assert_eq!((status.state, status.attempts), (JobState::Dead, 12));
+    assert!(status.last_error.unwrap().contains("no `on_cancel` handler"));
+
+    assert!(new.retry("order").await.unwrap());
+    let test = async { assert_eq!(final_state(&new, "order").await, JobState::Cancelled) };
+    w.beside(&new, 1, &|_| ship(w), test).await;
+    assert_eq!(w.notes(), ["charge", "dead with charge 1", "refund charge 1", "mail"]);
+}
+
+/// An earlier release let the main handler undo its own steps, and stored them as ordinary ones.
+pub(crate) async fn a_job_that_its_main_handler_has_half_undone_dies_and_says_why(w: &World) {
+    let queue = w.queue(|queue| with_undo(w, queue));
+    let handler = |job: Job<String>| {
+        async move {
+            job.step("charge", |_| w.effect("charge", 1)).await?;
+            job.step("refund", |_| w.effect("old refund", 1)).await?;
+            Ok(job.sleep("wait", 10 * MINUTE).await?)
+        }
+        .boxed()
+    };
+    w.beside(&queue, 1, &handler, cancel(w, &queue, "order", JobState::Dead)).await;
+
+    assert_eq!(w.notes(), ["charge", "old refund", "dead with charge 1"]);
+    let error = queue.status("order").await.unwrap().last_error.unwrap();
+    assert!(error.contains("\"refund\"") && error.contains("already undone"), "{error}");
 }
 
 pub(crate) async fn a_job_in_a_pipeline_is_undone(w: &World) {

@@ -45,7 +45,11 @@ fn an_error_is_shown_across_queues_and_repaired_in_one() -> Result<()> {
             }
             queue.run(4, have_an_outage).until_idle().await.into_result()?;
         }
-        let admin = Admin::builder().authorize(|_| true).queue(&mails).queue(&texts).queue(&queue("unused")?);
+        let admin = Admin::builder()
+            .authorize(|_| true)
+            .queue(&mails)
+            .queue(&texts)
+            .queue(&queue("unused")?);
         let admin = admin.allow_actions().build()?;
 
         let overview = send(&admin, Request::get("/overview")).await?;

@@ -37,18 +37,18 @@ fn check(row: fn(&Sweep<'_>)) {
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn a_new_field_needs_two_deploys() {
-    check(payments::a_new_field_needs_two_deploys);
+fn a_new_field_needs_one_deploy() {
+    check(payments::a_new_field_needs_one_deploy);
 }
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn a_replaced_step_needs_a_version_and_two_deploys() {
-    check(payments::a_replaced_step_needs_a_version_and_two_deploys);
+fn a_replaced_step_needs_a_version() {
+    check(payments::a_replaced_step_needs_a_version);
 }
 
 #[test]
 #[ignore = "needs PostgreSQL"]
-fn jobs_may_be_cancelled_once_all_instances_have_on_cancel() {
-    check(payments::jobs_may_be_cancelled_once_all_instances_have_on_cancel);
+fn jobs_may_be_cancelled_while_on_cancel_is_deployed() {
+    check(payments::jobs_may_be_cancelled_while_on_cancel_is_deployed);
 }

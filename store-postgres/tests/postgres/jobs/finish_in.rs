@@ -276,21 +276,24 @@ async fn a_job_cannot_be_finished_once_its_hook_runs() -> anyhow::Result<()> {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
-#[expect(deprecated, reason = "`compensate_on_cancel` has to keep working")]
 async fn finishing_a_job_that_compensates_ends_it_as_cancelled() -> anyhow::Result<()> {
     let setup = Setup::new();
-    let queue = setup.build(builder().compensate_on_cancel());
+    let (pool, store, plain) = (setup.pool.clone(), setup.store.clone(), setup.queue());
+    let undo = move |job: Job<u32>| {
+        let (pool, store, queue) = (pool.clone(), store.clone(), plain.clone());
+        async move {
+            job.set_result("refunded")?;
+            let mut tx = pool.begin().await?;
+            store.finish_in(&mut tx, &queue, &job).await?;
+            tx.commit().await?;
+            Err::<(), _>(anyhow::anyhow!("too late"))
+        }
+    };
+    let queue = setup.build(builder().on_cancel(undo));
     queue.push(&1).id("a").await?;
     let handler = async |job: Job<u32>| {
         job.step("charge", async |_| anyhow::Ok(7)).await?;
-        if !job.is_cancelled() {
-            job.sleep("cool off", ms(3_600_000)).await?;
-        }
-        job.set_result("refunded")?;
-        let mut tx = setup.pool.begin().await?;
-        setup.store.finish_in(&mut tx, &queue, &job).await?;
-        tx.commit().await?;
-        Err::<(), _>(anyhow::anyhow!("too late"))
+        job.sleep("cool off", ms(3_600_000)).await
     };
     queue.run(1, handler).until_idle().await.into_result()?;
     // The setting is stored with the steps, so an instance without it may cancel.

@@ -1,10 +1,13 @@
 //! Cancellation and compensation.
 
+use std::time::Duration;
+
 use mtaio_jobs::JobState;
 
 use super::Verdict;
 use super::facts::{NOTICE, SLACK};
 use crate::promises::app::CANCEL_GRACE;
+use crate::promises::generator::LONGEST_STEP;
 use crate::promises::history::{At, Attempt, End, History, Note};
 use crate::promises::requests::Verb;
 
@@ -67,7 +70,9 @@ pub(super) fn refuses_nothing_else(history: &History, cases: &mut u64) -> Verdic
 pub(super) fn stops_the_job(history: &History, cases: &mut u64) -> Verdict {
     for (job, attempt) in history.attempts() {
         let (began, ended) = (attempt.span.began, attempt.span.ended);
-        for (verb, grace) in [(Verb::Cancel, CANCEL_GRACE), (Verb::Remove, SLACK)] {
+        // With `on_cancel`, the grace period follows a step that has begun.
+        let last_step = if history.settings.compensates { LONGEST_STEP } else { Duration::ZERO };
+        for (verb, grace) in [(Verb::Cancel, last_step + CANCEL_GRACE), (Verb::Remove, SLACK)] {
             let Some(at) = history.certainly(job, verb) else { continue };
             let may_compensate = verb == Verb::Cancel
                 && history.settings.compensates
@@ -111,9 +116,8 @@ pub(super) fn is_compensated(history: &History, cases: &mut u64) -> Verdict {
             continue;
         }
         let last = job.attempts.last().unwrap();
-        let has_finished = last.has_succeeded() || last.end == End::Cancelled;
-        let is_aware = job.task.undo.is_none_or(|undo| !undo.asks_first)
-            || last.noted(&Note::Undoes).is_some();
+        let has_finished = last.has_succeeded();
+        let is_aware = last.noted(&Note::Undoes).is_some();
         let is_later = history.may_have_by(job, &[Verb::Cancel], last.span.began.time);
         let token = job.task.token;
         require!(
