@@ -112,7 +112,7 @@ pub(super) static FURTHER_INCIDENTS: [Incident; 21] = [
     ("server hangs beside a greedy client", |it| outsiders::greedy_client(it, Own, HANG), Some("RequestsAreNotServed"), Shows),
     ("opentelemetry hangs beside a greedy client", |it| outsiders::greedy_client(it, OpenTelemetry, HANG), Some("RequestsAreNotServed"), Shows),
     ("jobs die", jobs::jobs_die, Some("JobsAreDying"), Shows),
-    ("dead jobs pile up", jobs::dead_jobs_pile_up, Some("JobQueueIsAlmostFull"), Shows),
+    ("dead jobs pile up", jobs::dead_jobs_pile_up, Some("DeadJobsPileUp"), Shows),
     ("job queue full", jobs::queue_is_full, Some("JobQueueRejectsPushes"), Shows),
     ("job key stuck", jobs::key_is_stuck, Some("JobKeyIsStuck"), Misses),
     ("limiter times out", outsiders::limiter_times_out, Some("CallsAreShed"), Shows),
