@@ -5,11 +5,18 @@ use std::hint::black_box;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-pub(crate) use mtaio_bench::Outcome;
 use mtaio_tokio::Tokio;
 use tokio::runtime::Builder;
 
-use mtaio_bench::measure::{cpu_nanos, median};
+pub(crate) use crate::Outcome;
+use crate::measure::{Number, cpu_nanos, median};
+
+/// A wall ratio is printed only if it is further than this from the CPU ratio.
+const WALL_TOLERANCE: f64 = 0.02;
+
+/// The columns that [`print_each_peer`] fills.
+pub(crate) const COLUMNS: &[&str] =
+    &["benchmark", "mtaio", "alternative", "its time", "CPU ratio", "middle half"];
 
 /// Runs an operation that many times, and returns the nanoseconds that all of them took.
 pub(crate) type Side = Box<dyn FnMut(u64) -> Outcome<f64>>;
@@ -136,6 +143,16 @@ impl Benchmark {
             }
         });
         Ok(rows.collect())
+    }
+}
+
+pub(crate) fn print_each_peer(rows: &[Row]) {
+    for Row { benchmark, peer, ours, theirs, wall, cpu, cpu_quartiles: [low, high], .. } in rows {
+        print!("| {benchmark} | {} ns | {peer} | {} ns", Number(*ours), Number(*theirs));
+        if (wall - cpu).abs() > WALL_TOLERANCE {
+            print!(" (wall ratio {wall:.2})");
+        }
+        println!(" | {cpu:.2} | {low:.2} to {high:.2} |");
     }
 }
 

@@ -14,11 +14,12 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use lexopt::prelude::*;
+pub(crate) use mtaio_bench::Outcome;
 use mtaio_bench::measure;
 
 use crate::benchmarks::TABLES;
 use crate::catalog::Entry;
-use crate::harness::{Outcome, TokioHost};
+use crate::harness::TokioHost;
 
 const HELP: &str = "\
 Compares mtaio with its peers.

@@ -21,10 +21,7 @@ mod timed_batch;
 use mtaio_bench::measure::Number;
 
 use crate::catalog::{Catalog, Entry};
-use crate::harness::{Row, TokioHost};
-
-/// A wall ratio is printed only if it is further than this from the CPU ratio.
-const WALL_TOLERANCE: f64 = 0.02;
+use crate::harness::{COLUMNS, Row, TokioHost, print_each_peer};
 
 /// A table of `docs/reference/benchmarks.md`.
 pub(crate) struct Table {
@@ -51,12 +48,7 @@ impl Table {
 }
 
 pub(crate) const TABLES: [Table; 3] = [
-    Table {
-        name: "components",
-        columns: &["benchmark", "mtaio", "alternative", "its time", "CPU ratio", "middle half"],
-        list: components,
-        print: print_each_peer,
-    },
+    Table { name: "components", columns: COLUMNS, list: components, print: print_each_peer },
     Table {
         name: "pipelines",
         columns: &["work", "mtaio", "futures", "tasks and channels", "pumps", "par-stream"],
@@ -96,16 +88,6 @@ fn components<'a>(catalog: &mut Catalog<'a>, hosts: &'a [TokioHost; 2]) {
     batch_writer::list(catalog, one_thread);
     flagship::list(catalog, hosts);
     redis::list(catalog, one_thread);
-}
-
-fn print_each_peer(rows: &[Row]) {
-    for Row { benchmark, peer, ours, theirs, wall, cpu, cpu_quartiles: [low, high], .. } in rows {
-        print!("| {benchmark} | {} ns | {peer} | {} ns", Number(*ours), Number(*theirs));
-        if (wall - cpu).abs() > WALL_TOLERANCE {
-            print!(" (wall ratio {wall:.2})");
-        }
-        println!(" | {cpu:.2} | {low:.2} to {high:.2} |");
-    }
 }
 
 fn print_peers_side_by_side(rows: &[Row]) {

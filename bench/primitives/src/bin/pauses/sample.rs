@@ -1,8 +1,16 @@
 //! Times each call, and counts the memory that a component keeps.
 
+use std::alloc::System;
 use std::error::Error;
 use std::hint::black_box;
 use std::time::{Duration, Instant};
+
+use stats_alloc::{INSTRUMENTED_SYSTEM, Region, StatsAlloc};
+
+/// It must pass `realloc` on. Otherwise each growing buffer would be copied, and show a pause that
+/// no program has.
+#[global_allocator]
+static ALLOCATOR: &StatsAlloc<System> = &INSTRUMENTED_SYSTEM;
 
 pub(crate) type Outcome<T> = Result<T, Box<dyn Error>>;
 
@@ -40,10 +48,11 @@ impl<T> Filled<T> {
     pub(crate) fn new(fill: impl FnOnce(&mut Stopwatch) -> Outcome<T>) -> Outcome<Self> {
         settle_allocator();
         let mut watch = Stopwatch::default();
-        let mut component = None;
-        let memory = allocation_counter::measure(|| component = Some(fill(&mut watch)));
-        let component = component.ok_or("the component was not filled")??;
-        Ok(Self { component, watch, bytes: memory.bytes_current })
+        let region = Region::new(ALLOCATOR);
+        let component = fill(&mut watch)?;
+        let memory = region.change();
+        let bytes = memory.bytes_allocated as i64 - memory.bytes_deallocated as i64;
+        Ok(Self { component, watch, bytes })
     }
 
     pub(crate) fn sample(&self, items: u64) -> Sample {

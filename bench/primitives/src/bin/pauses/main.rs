@@ -6,6 +6,9 @@
 #![allow(clippy::disallowed_methods, reason = "it measures by the real clock")]
 
 mod caches;
+mod debouncer;
+#[path = "../../delay_queue.rs"]
+mod delay_queue;
 mod limits;
 mod metrics;
 mod sample;
@@ -25,7 +28,7 @@ struct Row {
     sides: &'static [(&'static str, Fill)],
 }
 
-const ROWS: [Row; 6] = [
+const ROWS: [Row; 7] = [
     Row {
         name: "cache entries",
         sizes: [100_000, 5_000_000],
@@ -49,6 +52,12 @@ const ROWS: [Row; 6] = [
         sizes: [10_000, 1_000_000],
         rounds: 5,
         sides: &[("mtaio", limits::our_waiters), ("tokio", limits::tokio_waiters)],
+    },
+    Row {
+        name: "debounced keys",
+        sizes: [100, 10_000],
+        rounds: 9,
+        sides: &[("mtaio", debouncer::ours), ("`DelayQueue` and a map", debouncer::delay_queue)],
     },
     Row {
         name: "counter series",
