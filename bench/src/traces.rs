@@ -110,7 +110,7 @@ struct Runs {
 fn runs(rt: &Tokio, keys: &[u32], builder: impl Fn() -> TtlCacheBuilder<u32, ()>) -> Outcome<Runs> {
     let mut runs = Vec::with_capacity(RUNS);
     for _ in 0..RUNS {
-        let ours = builder().default_ttl(None).build_with_runtime(rt)?;
+        let ours = builder().default_ttl(None).build(rt)?;
         runs.push(ratio(keys, |key| ours.get(&key).is_some(), |key| ours.insert(key, ())));
     }
     let mean = runs.iter().sum::<f64>() / RUNS as f64;

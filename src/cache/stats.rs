@@ -103,7 +103,7 @@ impl AddAssign for CacheStats {
     }
 }
 
-impl<K, V, R: Runtime, S> TtlCache<K, V, R, S> {
+impl<K, V, S> TtlCache<K, V, S> {
     /// Returns the capacity: a number of entries, or their total weight if there is a
     /// [weigher](super::TtlCacheBuilder::weigher).
     pub fn capacity(&self) -> u64 {

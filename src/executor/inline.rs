@@ -1,6 +1,6 @@
 use std::future::Future;
 
-use mtaio_runtime::{DynRuntime, Runtime};
+use mtaio_runtime::DynRuntime;
 
 use super::gather::Gather;
 use super::launch::InPlace;
@@ -33,13 +33,13 @@ use crate::macros::debug_shows;
 /// # }).unwrap();
 /// ```
 #[derive(Clone)]
-pub struct Inline<R: Runtime = DynRuntime> {
-    rt: R,
+pub struct Inline {
+    rt: DynRuntime,
     launch: InPlace,
 }
 
-impl<R: Runtime> Inline<R> {
-    pub(super) const fn new(rt: R, launch: InPlace) -> Self {
+impl Inline {
+    pub(super) const fn new(rt: DynRuntime, launch: InPlace) -> Self {
         Self { rt, launch }
     }
 
@@ -48,7 +48,7 @@ impl<R: Runtime> Inline<R> {
     /// # Cancel safety
     ///
     /// As cancel safe as `future`.
-    pub fn run<F: Future>(&self, future: F) -> Run<F, InPlace, R> {
+    pub fn run<F: Future>(&self, future: F) -> Run<F, InPlace> {
         Run::new(&self.rt, self.launch.clone(), future)
     }
 
@@ -82,4 +82,4 @@ impl<R: Runtime> Inline<R> {
     }
 }
 
-debug_shows! { [R: Runtime] Inline[R] {} }
+debug_shows! { [] Inline[] {} }

@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
-use mtaio_runtime::{DynRuntime, JoinError, Panic, Runtime, Task, TaskName};
+use mtaio_runtime::{JoinError, Panic, Task, TaskName};
 use pin_project_lite::pin_project;
 
 use super::error::{Rejection, RunError};
@@ -51,24 +51,23 @@ pub trait Launch<F: Future> {
 pub(super) type InFlight<F> = SlotSet<usize, F>;
 
 /// Runs each future as a task of the executor.
-pub struct Tasks<R: Runtime = DynRuntime> {
-    executor: TaskExecutor<R>,
+pub struct Tasks {
+    executor: TaskExecutor,
     name: TaskName,
     epoch: Epoch,
     /// Set once the call has had to wait for a permit.
     rejected: Option<Rejected>,
 }
 
-impl<R: Runtime> Tasks<R> {
-    pub(super) fn new(executor: &TaskExecutor<R>, name: TaskName) -> Self {
+impl Tasks {
+    pub(super) fn new(executor: &TaskExecutor, name: TaskName) -> Self {
         let epoch = executor.registry().epoch();
         Self { executor: executor.clone(), name, epoch, rejected: None }
     }
 }
 
-impl<R, F> Launch<F> for Tasks<R>
+impl<F> Launch<F> for Tasks
 where
-    R: Runtime,
     F: Future<Output: Send + 'static> + Send + 'static,
 {
     type Running = Task<F::Output>;

@@ -3,8 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mtaio_runtime::Runtime;
-
 use super::builder::Builder;
 use super::error::PolicyError;
 use super::listener::Listener;
@@ -16,7 +14,7 @@ use crate::limit::Metered;
 use crate::macros::debug_shows;
 use crate::sync::owns_all_handles;
 
-impl<S, R: Runtime, L: Listener + Clone> Builder<S, R, L> {
+impl<S, L: Listener + Clone> Builder<S, L> {
     /// Pauses `limiter` when an attempt fails with a [`retry_after`](crate::Retryable::retry_after), so that one 429
     /// response slows every caller. The pause lasts as long as the error asks, but at most `max`. An error
     /// midway through a [stream](super::Policy::run_stream) counts too.
@@ -56,7 +54,7 @@ impl<S, R: Runtime, L: Listener + Clone> Builder<S, R, L> {
         self,
         limiter: &P,
         max: Duration,
-    ) -> Builder<Around<S, PauseStage<P>>, R, L> {
+    ) -> Builder<Around<S, PauseStage<P>>, L> {
         self.stage(PauseStage::new(limiter, max, OnlyRetryable))
     }
 
@@ -70,7 +68,7 @@ impl<S, R: Runtime, L: Listener + Clone> Builder<S, R, L> {
         limiter: &P,
         max: Duration,
         classify: F,
-    ) -> Builder<Around<S, PauseStage<P, F>>, R, L> {
+    ) -> Builder<Around<S, PauseStage<P, F>>, L> {
         self.stage(PauseStage::new(limiter, max, classify))
     }
 }

@@ -1,11 +1,10 @@
 use std::borrow::Cow;
 use std::future::{Future, poll_fn};
-use std::marker::PhantomData;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use mtaio_runtime::{Ambient, Coop, DynRuntime, Runtime};
+use mtaio_runtime::{Ambient, Coop};
 
 use super::error::{CloseError, CloseFailure};
 use super::resources::{Closing, Key, Resources};
@@ -31,13 +30,12 @@ use crate::time::timeout;
 ///
 /// If it is dropped before it completes, the scope finishes closing the resource when it ends.
 #[must_use = "unless this is awaited, the resource is only closed when the scope ends"]
-pub struct Close<'scope, R: Runtime = DynRuntime> {
+pub struct Close<'scope> {
     closed: Pin<Box<dyn Future<Output = Result<(), CloseError>> + Send + 'scope>>,
-    runtime: PhantomData<fn() -> R>,
 }
 
-impl<'scope, R: Runtime> Close<'scope, R> {
-    pub(super) fn new(resources: &'scope Resources<R>, key: Key, closing: Closing) -> Self {
+impl<'scope> Close<'scope> {
+    pub(super) fn new(resources: &'scope Resources, key: Key, closing: Closing) -> Self {
         let closing = Some(closing);
         let limit = resources.limit_of(key);
         let open = Open { resources, key, closing, limit };
@@ -45,11 +43,11 @@ impl<'scope, R: Runtime> Close<'scope, R> {
             let (name, result) = open.close().await;
             result.map_err(|failure| CloseError::new(name.unwrap_or_default(), failure))
         };
-        Self { closed: Box::pin(closed), runtime: PhantomData }
+        Self { closed: Box::pin(closed) }
     }
 }
 
-impl<R: Runtime> Future for Close<'_, R> {
+impl Future for Close<'_> {
     type Output = Result<(), CloseError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
@@ -57,18 +55,18 @@ impl<R: Runtime> Future for Close<'_, R> {
     }
 }
 
-debug_shows! { [R: Runtime] Close['_, R] {} }
+debug_shows! { [] Close['_] {} }
 
 /// A resource that is about to be closed. If this is dropped first, the resource returns to its scope.
-pub(super) struct Open<'scope, R: Runtime> {
-    pub(super) resources: &'scope Resources<R>,
+pub(super) struct Open<'scope> {
+    pub(super) resources: &'scope Resources,
     pub(super) key: Key,
     /// `None` once closing has finished, or if the resource's guard was leaked.
     pub(super) closing: Option<Closing>,
     pub(super) limit: Option<Duration>,
 }
 
-impl<R: Runtime> Open<'_, R> {
+impl Open<'_> {
     /// Closes the resource, and returns its name with the result. There is no name if the resource
     /// turned out not to exist, because it failed to open.
     pub(super) async fn close(mut self) -> (Option<Cow<'static, str>>, Result<(), CloseFailure>) {
@@ -91,7 +89,7 @@ impl<R: Runtime> Open<'_, R> {
     }
 }
 
-impl<R: Runtime> Drop for Open<'_, R> {
+impl Drop for Open<'_> {
     fn drop(&mut self) {
         if let Some(closing) = self.closing.take() {
             self.resources.with(self.key, |entry| entry.closing = Some(closing));

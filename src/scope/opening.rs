@@ -6,7 +6,7 @@ use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use mtaio_runtime::{Ambient, JoinError, Runtime, RuntimeExt, TaskName};
+use mtaio_runtime::{Ambient, JoinError, RuntimeExt, TaskName};
 
 use super::error::CloseFailure;
 use super::resources::{Closing, Key, Resources};
@@ -19,17 +19,17 @@ type Creation<T, E> = Pin<Box<dyn Future<Output = Result<T, E>> + Send>>;
 
 /// A resource that is being created, and already has an entry in its scope. If this is dropped
 /// early, a task finishes the creation.
-pub(super) struct Opening<'scope, T: 'static, E: Into<BoxError> + 'static, R: Runtime> {
-    resources: &'scope Resources<R>,
+pub(super) struct Opening<'scope, T: 'static, E: Into<BoxError> + 'static> {
+    resources: &'scope Resources,
     /// `None` once a guard owns the entry.
     key: Option<Key>,
     /// `None` once it has ended or panicked.
     open: Option<Creation<Held<T>, E>>,
 }
 
-impl<'scope, T, E: Into<BoxError>, R: Runtime> Opening<'scope, T, E, R> {
+impl<'scope, T, E: Into<BoxError>> Opening<'scope, T, E> {
     pub(super) fn new(
-        resources: &'scope Resources<R>,
+        resources: &'scope Resources,
         name: Cow<'static, str>,
         open: impl Future<Output = Result<Held<T>, E>> + Send + 'static,
     ) -> Self {
@@ -39,8 +39,8 @@ impl<'scope, T, E: Into<BoxError>, R: Runtime> Opening<'scope, T, E, R> {
     }
 }
 
-impl<'scope, T, E: Into<BoxError>, R: Runtime> Future for Opening<'scope, T, E, R> {
-    type Output = Result<Scoped<'scope, T, R>, E>;
+impl<'scope, T, E: Into<BoxError>> Future for Opening<'scope, T, E> {
+    type Output = Result<Scoped<'scope, T>, E>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         // Take the future out, so that no task polls it again if it panics.
@@ -58,7 +58,7 @@ impl<'scope, T, E: Into<BoxError>, R: Runtime> Future for Opening<'scope, T, E, 
     }
 }
 
-impl<T, E: Into<BoxError>, R: Runtime> Drop for Opening<'_, T, E, R> {
+impl<T, E: Into<BoxError>> Drop for Opening<'_, T, E> {
     fn drop(&mut self) {
         let Some(key) = self.key else { return };
         if let Some(open) = self.open.take() {
@@ -74,11 +74,7 @@ impl<T, E: Into<BoxError>, R: Runtime> Drop for Opening<'_, T, E, R> {
 ///
 /// Leaving `open` unpolled until the scope ends would keep its permits and its places in queues,
 /// so a retry could wait for them forever.
-fn finish_in_task<R: Runtime>(
-    resources: &Resources<R>,
-    key: Key,
-    open: Creation<Closing, BoxError>,
-) {
+fn finish_in_task(resources: &Resources, key: Key, open: Creation<Closing, BoxError>) {
     let name = resources.with(key, |entry| entry.name.clone()).unwrap_or_default();
     let task_name = TaskName::from(format!("opening of `{name}`"));
     let scope = resources.share();

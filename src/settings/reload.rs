@@ -1,7 +1,5 @@
 use std::hash::Hash;
 
-use mtaio_runtime::Runtime;
-
 use super::merge::Merge;
 use super::{CacheSettings, ServiceSettings};
 use crate::cache::{LayeredCache, TtlCache};
@@ -73,18 +71,18 @@ macro_rules! reload {
 
 reload! {
     [S: Stageable] Policy<S>: policy, Self::check;
-    [R: Runtime] RateLimiter<R>: rate_limit, |_, new: &RateSettings| new.validate();
-    [K: Hash + Eq, R: Runtime] KeyedRateLimiter<K, R>: rate_limit, |_, new: &RateSettings| new.validate();
-    [R: Runtime] WindowLimiter<R>: window_limit, Self::check;
-    [R: Runtime] ConcurrencyLimiter<R>: concurrency_limit, |_, new: &ConcurrencySettings| new.validate();
-    [R: Runtime] ResourceLimiter<R>: resource_limit, |_, new: &ResourceSettings| new.validate();
-    [K: Hash + Eq, R: Runtime] AdaptiveRateLimiter<K, R>: adaptive_rate_limit,
+    [] RateLimiter: rate_limit, |_, new: &RateSettings| new.validate();
+    [K: Hash + Eq] KeyedRateLimiter<K>: rate_limit, |_, new: &RateSettings| new.validate();
+    [] WindowLimiter: window_limit, Self::check;
+    [] ConcurrencyLimiter: concurrency_limit, |_, new: &ConcurrencySettings| new.validate();
+    [] ResourceLimiter: resource_limit, |_, new: &ResourceSettings| new.validate();
+    [K: Hash + Eq] AdaptiveRateLimiter<K>: adaptive_rate_limit,
         |_, new: &AdaptiveRateSettings| new.validate();
-    [R: Runtime] AdaptiveConcurrency<R>: adaptive_concurrency_limit,
+    [] AdaptiveConcurrency: adaptive_concurrency_limit,
         |_, new: &AdaptiveConcurrencySettings| new.validate();
-    [K: Hash + Eq, V, R: Runtime, S] TtlCache<K, V, R, S>: cache,
+    [K: Hash + Eq, V, S] TtlCache<K, V, S>: cache,
         |_, new: &CacheSettings| new.validate(), counts_entries Self::counts_entries;
-    [K: Hash + Eq, V, R: Runtime] LayeredCache<K, V, R>: layered_cache, Self::check;
+    [K: Hash + Eq, V] LayeredCache<K, V>: layered_cache, Self::check;
 }
 
 #[cfg(feature = "tower")]

@@ -19,8 +19,8 @@ use crate::macros::debug_shows;
 /// # Errors
 ///
 /// [`ConfigError`] if `period` is zero or more than 100 years.
-pub fn interval<R: Runtime>(rt: &R, period: Duration) -> Result<Interval<R>, ConfigError> {
-    Interval::with_runtime(rt, period)
+pub fn interval<R: Runtime>(rt: &R, period: Duration) -> Result<Interval, ConfigError> {
+    Interval::new(rt, period)
 }
 
 /// Periodic ticks. The first tick completes immediately. Each later tick is due one period after the previous one was
@@ -47,11 +47,11 @@ pub fn interval<R: Runtime>(rt: &R, period: Duration) -> Result<Interval<R>, Con
 /// ```
 #[doc(alias = "ticker")]
 #[doc(alias = "periodic")]
-pub struct Interval<R: Runtime = DynRuntime> {
-    rt: R,
+pub struct Interval {
+    rt: DynRuntime,
     /// Armed only when a tick is awaited, so that it doesn't wake a task that is busy with something else.
     /// Never locked: the mutex only makes the interval `Sync`.
-    timer: Mutex<Pin<Box<Timer<R::Sleep>>>>,
+    timer: Mutex<Pin<Box<Timer<<DynRuntime as Runtime>::Sleep>>>>,
     due: Instant,
     period: Duration,
     missed: MissedTick,
@@ -78,13 +78,21 @@ pub enum MissedTick {
 }
 
 impl Interval {
-    /// Like [`interval`], but erases the runtime's type, so that the interval is easy to store in a struct.
+    /// Creates an interval, as [`interval`] does.
     pub fn new<R: Runtime>(rt: &R, period: Duration) -> Result<Self, ConfigError> {
-        Self::with_runtime(&DynRuntime::new(rt), period)
+        check_period("period", period)?;
+        let timer = Mutex::new(Box::pin(Timer::new()));
+        let missed = MissedTick::default();
+        Ok(Self {
+            rt: DynRuntime::new(rt),
+            timer,
+            due: rt.now(),
+            period,
+            missed,
+            coop: Coop::new(),
+        })
     }
-}
 
-impl<R: Runtime> Interval<R> {
     /// Waits for the next tick and returns the instant at which it was due.
     ///
     /// # Examples
@@ -110,14 +118,6 @@ impl<R: Runtime> Interval<R> {
     /// Dropping the future loses no tick: the next call waits for the same one.
     pub async fn tick(&mut self) -> Instant {
         poll_fn(|cx| self.poll_tick(cx)).await
-    }
-
-    /// Creates an interval. This is what [`interval`] calls.
-    pub(crate) fn with_runtime(rt: &R, period: Duration) -> Result<Self, ConfigError> {
-        check_period("period", period)?;
-        let timer = Mutex::new(Box::pin(Timer::new()));
-        let missed = MissedTick::default();
-        Ok(Self { rt: rt.clone(), timer, due: rt.now(), period, missed, coop: Coop::new() })
     }
 
     /// Sets the behavior after missed ticks. Default: [`MissedTick::Burst`].
@@ -173,19 +173,19 @@ impl<R: Runtime> Interval<R> {
     }
 
     /// Returns the ticks as an endless stream.
-    pub const fn into_stream(self) -> Ticks<R> {
+    pub const fn into_stream(self) -> Ticks {
         Ticks(self)
     }
 }
 
-debug_shows! { [R: Runtime] Interval[R] { due: due, period: period, missed: missed } }
+debug_shows! { [] Interval[] { due: due, period: period, missed: missed } }
 
 /// The stream returned by [`Interval::into_stream`].
 #[derive(Debug)]
 #[must_use = "streams do nothing unless polled"]
-pub struct Ticks<R: Runtime = DynRuntime>(Interval<R>);
+pub struct Ticks(Interval);
 
-impl<R: Runtime> Stream for Ticks<R> {
+impl Stream for Ticks {
     type Item = Instant;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Instant>> {
@@ -194,4 +194,4 @@ impl<R: Runtime> Stream for Ticks<R> {
 }
 
 // The timer is boxed, so the interval itself needn't be pinned.
-impl<R: Runtime> Unpin for Interval<R> {}
+impl Unpin for Interval {}

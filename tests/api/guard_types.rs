@@ -6,29 +6,24 @@ use mtaio::limit::{
     AcquireOwnedPermit, AcquirePermit, OwnedPermit, Permit, RateAcquire, WindowAcquire,
 };
 use mtaio::observable::{Changes, MapChanges};
-use mtaio::{DynRuntime, Runtime};
 
-type LimiterTypes<'a, R> = (
-    Permit<'a, R>,
-    OwnedPermit<R>,
-    AcquirePermit<'a, R>,
-    AcquireOwnedPermit<R>,
-    RateAcquire<'a, R>,
-    WindowAcquire<'a, R>,
+type LimiterTypes<'a> = (
+    Permit<'a>,
+    OwnedPermit,
+    AcquirePermit<'a>,
+    AcquireOwnedPermit,
+    RateAcquire<'a>,
+    WindowAcquire<'a>,
 );
 type ChangeStreams = (Changes<u32>, MapChanges<String, u32>);
 
 const fn is_thread_safe<T: Send + Sync + Unpin>() {}
 const fn is_unwind_safe<T: UnwindSafe + RefUnwindSafe>() {}
 
-const fn limiter_types_are_thread_safe<R: Runtime>() {
-    is_thread_safe::<LimiterTypes<'_, R>>();
-}
-
 const _: () = {
-    limiter_types_are_thread_safe::<DynRuntime>();
+    is_thread_safe::<LimiterTypes<'_>>();
     is_thread_safe::<ChangeStreams>();
-    is_unwind_safe::<LimiterTypes<'_, mtaio_tokio::CurrentTokio>>();
+    is_unwind_safe::<LimiterTypes<'_>>();
     is_unwind_safe::<ChangeStreams>();
 };
 

@@ -12,10 +12,10 @@ use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::{Census, WORKER, done_or_dropped, ms, survives};
 
-fn cache(rt: &Sim) -> Arc<TtlCache<u32, u32, Sim>> {
+fn cache(rt: &Sim) -> Arc<TtlCache<u32, u32>> {
     // With the default patience, a lost load would only be replaced later.
     let builder = TtlCache::builder(10).default_ttl(ms(50)).load_patience(None);
-    let cache = builder.build_with_runtime(rt);
+    let cache = builder.build(rt);
     Arc::new(cache.expect("valid settings"))
 }
 
@@ -227,7 +227,7 @@ fn copies_that_write_by_leases_agree() {
 #[test]
 fn a_leaked_leader_is_superseded_whichever_caller_is_cancelled() {
     survives(|rt| async move {
-        let cache = TtlCache::<u32, u32>::builder(10).load_patience(ms(20)).build_with_runtime(&rt);
+        let cache = TtlCache::<u32, u32>::builder(10).load_patience(ms(20)).build(&rt);
         let cache = Arc::new(cache.unwrap());
         let mut forgotten = Box::pin({
             let cache = Arc::clone(&cache);
@@ -266,7 +266,7 @@ fn one_caller_refreshes_and_none_waits() {
             .default_ttl(ms(20))
             .refresh_ahead(0.5)
             .stale_while_revalidate(ms(1_000))
-            .build_with_runtime(&rt);
+            .build(&rt);
         let (cache, census) = (Arc::new(cache.unwrap()), Census::default());
         cache.insert(7, 0);
         rt.sleep(ms(15)).await;

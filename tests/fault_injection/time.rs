@@ -46,12 +46,12 @@ fn a_timeout_reports_whichever_finished_first() {
 
 /// An interval that returns to its owner when the worker that uses it is dropped.
 struct Borrowed {
-    ticks: Option<Interval<Sim>>,
-    from: Arc<Mutex<Option<Interval<Sim>>>>,
+    ticks: Option<Interval>,
+    from: Arc<Mutex<Option<Interval>>>,
 }
 
 impl Borrowed {
-    fn new(from: &Arc<Mutex<Option<Interval<Sim>>>>) -> Self {
+    fn new(from: &Arc<Mutex<Option<Interval>>>) -> Self {
         let ticks = from.lock().unwrap_or_else(PoisonError::into_inner).take();
         Self { ticks, from: Arc::clone(from) }
     }
@@ -211,7 +211,7 @@ fn a_group_leaks_no_task() {
         let worker = {
             let (rt, census) = (rt.clone(), census.clone());
             rt.clone().spawn_named(WORKER, async move {
-                let mut group = TimeoutGroup::with_runtime(&rt, ms(5)).unwrap();
+                let mut group = TimeoutGroup::new(&rt, ms(5)).unwrap();
                 for time in [1, 4, 30, 60] {
                     let (rt, census) = (rt.clone(), census.clone());
                     group.spawn(async move {

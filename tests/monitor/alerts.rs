@@ -179,11 +179,8 @@ async fn hours_of_noise(rt: Sim, hours: u32) {
     *log.lock().unwrap() = Log::default();
 
     let cases = cases();
-    let mut builder = Monitor::with_runtime(&rt)
-        .registry(&registry)
-        .interval(PERIOD)
-        .keep(40, 100)
-        .without_system();
+    let mut builder =
+        Monitor::builder(&rt).registry(&registry).interval(PERIOD).keep(40, 100).without_system();
     for case in &cases {
         builder = builder.rule(rule(case));
     }
@@ -372,7 +369,7 @@ fn a_clock_jump_counts_as_elapsed_time() {
         let registry = Registry::new();
         let level = registry.gauge("level", "A level.").unwrap();
         let rule = Rule::above("high", Signal::value("level"), 0.0).keep_for(MINUTE);
-        let monitor = Monitor::with_runtime(&rt).registry(&registry).without_system().rule(rule);
+        let monitor = Monitor::builder(&rt).registry(&registry).without_system().rule(rule);
         let monitor = monitor.build().unwrap();
         let mut firing = Vec::new();
         for (seconds, value) in

@@ -25,16 +25,16 @@ pub(crate) fn sim<F: Future<Output = ()>>(test: impl FnOnce(Sim) -> F) {
 }
 
 /// A monitor that reads a gauge every second and raises an alert while it is above 1.
-pub(crate) fn monitor<R: Runtime>(rt: &R, registry: &Registry) -> MonitorBuilder<R> {
-    Monitor::with_runtime(rt)
-        .registry(registry)
-        .without_system()
-        .interval(SECOND)
-        .rule(Rule::above("high", Signal::value("level"), 1.0))
+pub(crate) fn monitor<R: Runtime>(rt: &R, registry: &Registry) -> MonitorBuilder {
+    Monitor::builder(rt).registry(registry).without_system().interval(SECOND).rule(Rule::above(
+        "high",
+        Signal::value("level"),
+        1.0,
+    ))
 }
 
 /// Collects the alerts that a handler receives.
-fn told<R: Runtime>(monitor: &Monitor<R>) -> Arc<Mutex<Vec<Alert>>> {
+fn told(monitor: &Monitor) -> Arc<Mutex<Vec<Alert>>> {
     let told = Arc::new(Mutex::new(Vec::new()));
     monitor.emitter().on({
         let told = Arc::clone(&told);
@@ -62,7 +62,7 @@ async fn readings_are_taken_until_stop<R: Runtime>(rt: R) {
     let asked = Arc::new(AtomicU32::new(0));
     let registry = Registry::new();
     let requests = registry.counter("requests_total", "Requests.").unwrap();
-    let monitor = Monitor::with_runtime(&rt)
+    let monitor = Monitor::builder(&rt)
         .registry(&registry)
         .system(counting(&asked))
         .interval(ms(5))

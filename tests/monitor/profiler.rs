@@ -30,7 +30,7 @@ fn is_below(parents: &BTreeMap<String, Option<String>>, name: &str, parent: Opti
 }
 
 async fn the_parent_is_the_span_where_the_child_was_created<R: Runtime>(rt: R) {
-    let profiler = Profiler::with_runtime(&rt);
+    let profiler = Profiler::new(&rt);
     let root = async {
         let traced = rt.spawn(profiler.span("task").trace({
             let profiler = profiler.clone();
@@ -79,7 +79,7 @@ async fn the_parent_is_the_span_where_the_child_was_created<R: Runtime>(rt: R) {
 
 /// Overlapping tasks, each of which waits, spawns a child, and joins two futures.
 async fn many(rt: impl Runtime, tasks: u32) {
-    let profiler = Profiler::with_runtime(&rt).keep_last(1 << 20).unwrap();
+    let profiler = Profiler::new(&rt).keep_last(1 << 20).unwrap();
     let running: Vec<Task<()>> = (0..tasks)
         .map(|task| {
             let work = family(rt.clone(), profiler.clone(), task);
@@ -102,7 +102,7 @@ async fn many(rt: impl Runtime, tasks: u32) {
     assert!(polls >= u64::from(tasks) * 12, "{polls} polls");
 }
 
-async fn family<R: Runtime>(rt: R, profiler: Profiler<R>, task: u32) {
+async fn family<R: Runtime>(rt: R, profiler: Profiler, task: u32) {
     let within = |name: &str| profiler.span(format!("{task}/{name}"));
     rt.yield_now().await;
     // A task between them that is not traced.
@@ -220,7 +220,7 @@ const fn nanos(nanos: u64) -> Duration {
 fn waiting_busy_and_idle_times_are_distinguished() {
     by_hand(async |rt| {
         rt.pass(1_000);
-        let profiler = Profiler::with_runtime(&rt);
+        let profiler = Profiler::new(&rt);
         let mut left = [30, 5, 70].into_iter();
         let work = poll_fn(|_| match left.next() {
             Some(time) => {
@@ -264,7 +264,7 @@ fn waiting_busy_and_idle_times_are_distinguished() {
 fn a_poll_that_is_stuck_counts_as_busy() {
     const SECOND: Duration = Duration::from_secs(1);
     by_hand(async |rt| {
-        let profiler = Profiler::with_runtime(&rt);
+        let profiler = Profiler::new(&rt);
         let row = || {
             let row = profiler.summary().get("stuck").cloned().unwrap();
             (row.polls, row.busy, row.idle, row.longest_poll)
@@ -298,7 +298,7 @@ fn a_poll_that_is_stuck_counts_as_busy() {
 #[test]
 fn busy_time_never_goes_down() {
     by_hand(async |rt| {
-        let profiler = Profiler::with_runtime(&rt);
+        let profiler = Profiler::new(&rt);
         let times = || profiler.summary().get("work").map(|row| (row.busy, row.longest));
         // A thread that waited for the lock brings an older time than the one that got there first.
         let seen = profiler.span("work").run(|| {
@@ -315,7 +315,7 @@ fn busy_time_never_goes_down() {
 #[test]
 fn dropped_and_panicked_spans_are_distinguished() {
     by_hand(async |rt| {
-        let profiler = Profiler::with_runtime(&rt);
+        let profiler = Profiler::new(&rt);
         let wakes = Wakes::new();
         {
             let inside = profiler.span("inside").trace(pending::<()>());
@@ -361,7 +361,7 @@ fn dropped_and_panicked_spans_are_distinguished() {
 #[test]
 fn the_last_spans_are_kept_and_all_are_summarized() {
     by_hand(async |rt| {
-        let profiler = Profiler::with_runtime(&rt).keep_last(3).unwrap();
+        let profiler = Profiler::new(&rt).keep_last(3).unwrap();
         for number in 0..10 {
             profiler.span(format!("{number}")).run(|| ());
         }
@@ -383,7 +383,7 @@ fn the_last_spans_are_kept_and_all_are_summarized() {
         assert_eq!(summary.get("(others)").map(|row| row.spans), Some(100));
         assert_eq!(summary.names[0].name, "(others)", "the busiest name should come first");
         for wrong in [0, usize::MAX] {
-            let refused = Profiler::with_runtime(&rt).keep_last(wrong).unwrap_err();
+            let refused = Profiler::new(&rt).keep_last(wrong).unwrap_err();
             assert_eq!(refused.field(), "keep_last");
         }
     });
@@ -392,7 +392,7 @@ fn the_last_spans_are_kept_and_all_are_summarized() {
 #[test]
 fn names_with_the_same_text_share_a_row() {
     by_hand(async |rt| {
-        let profiler = Profiler::with_runtime(&rt);
+        let profiler = Profiler::new(&rt);
         profiler.span("same").run(|| ());
         profiler.span(String::from("same")).run(|| ());
         assert_eq!(profiler.summary().get("same").map(|row| row.spans), Some(2));
@@ -403,7 +403,7 @@ fn names_with_the_same_text_share_a_row() {
 #[test]
 fn profilers_ignore_each_others_spans() {
     by_hand(async |rt| {
-        let (one, other) = (Profiler::with_runtime(&rt), Profiler::with_runtime(&rt));
+        let (one, other) = (Profiler::new(&rt), Profiler::new(&rt));
         one.span("a").run(|| {
             other.span("x").run(|| {
                 assert_eq!(one.current(), None);
@@ -422,13 +422,13 @@ fn profilers_ignore_each_others_spans() {
 #[test]
 fn a_profiler_that_is_off_records_nothing() {
     by_hand(async |rt| {
-        let profiler = Profiler::<ByHand>::off();
+        let profiler = Profiler::off();
         profiler.span("a").run(|| ());
         profiler.span("b").trace(rt.yield_now()).await;
         profiler.set_on(true);
         assert!(!profiler.is_on() && profiler.spans().is_empty());
 
-        let profiler = Profiler::with_runtime(&rt);
+        let profiler = Profiler::new(&rt);
         let begun = profiler.span("begun").trace(async {
             rt.yield_now().await;
             profiler.span("begun too").run(|| ());
@@ -464,7 +464,7 @@ fn a_poll_allocates_nothing() {
 #[test]
 fn the_memory_of_running_spans_is_freed_after_a_peak() {
     by_hand(async |rt| {
-        let profiler = Profiler::with_runtime(&rt).keep_last(1).unwrap();
+        let profiler = Profiler::new(&rt).keep_last(1).unwrap();
         let wakes = Wakes::new();
         let counted = allocation_counter::measure(|| {
             let mut running: Vec<_> = (0..50_000)
@@ -499,7 +499,7 @@ fn spans_are_recorded_after_the_runtime_is_gone() {
 #[test]
 fn a_summary_of_running_spans_has_a_bounded_number_of_names() {
     Sim::run(0, async |rt| {
-        let profiler = Profiler::with_runtime(&rt);
+        let profiler = Profiler::new(&rt);
         let tasks: Vec<_> = (0..1_500)
             .map(|number| profiler.spawn_named(&rt, format!("span-{number}"), pending::<()>()))
             .collect();

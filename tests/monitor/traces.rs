@@ -18,8 +18,8 @@ fn some_of(rt: &Sim, millis: u64) -> Duration {
 }
 
 /// Nested tasks that work for random times.
-async fn busy(rt: Sim) -> Profiler<Sim> {
-    let profiler = Profiler::with_runtime(&rt);
+async fn busy(rt: Sim) -> Profiler {
+    let profiler = Profiler::new(&rt);
     let tasks: Vec<_> = (0..10)
         .map(|_| {
             let (inside, rt) = (profiler.clone(), rt.clone());
@@ -177,14 +177,14 @@ fn names_may_be_any_text() {
 fn an_empty_trace_is_valid() {
     Sim::run(0, |rt| async move {
         assert_eq!(events(&Profiler::new(&rt).chrome_trace()).len(), 1);
-        assert_eq!(events(&Profiler::<Sim>::off().chrome_trace()).len(), 1);
+        assert_eq!(events(&Profiler::off().chrome_trace()).len(), 1);
     });
 }
 
 #[test]
 fn running_spans_are_shown_and_dropped_ones_counted() {
     Sim::run(0, |rt| async move {
-        let profiler = Profiler::with_runtime(&rt).keep_last(1).unwrap();
+        let profiler = Profiler::new(&rt).keep_last(1).unwrap();
         profiler.span("gone").run(|| ());
         profiler.span("kept").run(|| ());
         let task = profiler.spawn_named(&rt, "stuck", pending::<()>());
@@ -210,7 +210,7 @@ fn a_summary_costs_each_running_span_the_same() {
     by_hand(async |rt| {
         let wakes = Wakes::new();
         grows_with_the_work("running spans in a summary", |count| {
-            let profiler = Profiler::with_runtime(&rt).keep_last(1).unwrap();
+            let profiler = Profiler::new(&rt).keep_last(1).unwrap();
             let mut running: Vec<_> = (0..count)
                 .map(|number| Box::pin(profiler.span(number.to_string()).trace(pending::<()>())))
                 .collect();

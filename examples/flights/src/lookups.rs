@@ -70,7 +70,7 @@ impl<R: Runtime> Lookups<R> {
         let rate = RateLimiter::new(rt, Rate::per_second(RATE)?, BURST)?;
         let permits = ConcurrencyLimiter::new(rt, MAX_CALLS)?;
         let counts = PolicyCounts::new();
-        let policy = Policy::with_runtime(rt)
+        let policy = Policy::builder(rt)
             .listener(counts.clone())
             .retry(retry)
             .breaker(&breaker)

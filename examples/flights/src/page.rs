@@ -14,17 +14,17 @@ use super::failure::Failure;
 const INTERVAL: Duration = Duration::from_millis(10);
 
 /// Records a run for its page.
-pub struct Recorder<R: Runtime> {
+pub struct Recorder {
     pub page: Page,
-    pub profiler: Profiler<R>,
+    pub profiler: Profiler,
     monitor: Monitor,
 }
 
-impl<R: Runtime> Recorder<R> {
-    pub fn start(rt: &R, registry: &Registry) -> Result<Self, ConfigError> {
+impl Recorder {
+    pub fn start<R: Runtime>(rt: &R, registry: &Registry) -> Result<Self, ConfigError> {
         let monitor =
             Monitor::builder(rt).registry(registry).interval(INTERVAL).keep(10_000, 1_000);
-        let (monitor, profiler) = (monitor.build()?, Profiler::with_runtime(rt));
+        let (monitor, profiler) = (monitor.build()?, Profiler::new(rt));
         let page = Page::new(rt, "flights", registry).monitor(&monitor).profiler(&profiler);
         monitor.start();
         Ok(Self { page, profiler, monitor })

@@ -18,7 +18,7 @@ pub struct BatchWriter<R: Runtime> {
     rt: R,
     journal: Option<Arc<Mutex<Journal>>>,
     emitter: EventEmitter,
-    profiler: Profiler<R>,
+    profiler: Profiler,
 }
 
 impl<R: Runtime> BatchWriter<R> {
@@ -26,7 +26,7 @@ impl<R: Runtime> BatchWriter<R> {
         rt: &R,
         journal: Option<Journal>,
         emitter: &EventEmitter,
-        profiler: &Profiler<R>,
+        profiler: &Profiler,
     ) -> Self {
         let journal = journal.map(|journal| Arc::new(Mutex::new(journal)));
         let (emitter, profiler) = (emitter.clone(), profiler.clone());

@@ -20,7 +20,7 @@ pub(in crate::cache) struct Claim {
     token: [u8; 8],
 }
 
-impl<K: 'static, V: 'static, R: Runtime> DistributedCache<K, V, R> {
+impl<K: 'static, V: 'static> DistributedCache<K, V> {
     /// Claims the refresh of a key for up to `ttl`. Returns `None` if another process has done so.
     pub(in crate::cache) async fn claim(&self, gap: Gap, ttl: Duration) -> Option<Claim> {
         let replicas = &self.0.replicas;

@@ -17,7 +17,7 @@ pub(in crate::cache) struct Suspect<'a, K, V> {
     pub(in crate::cache) seen: u64,
 }
 
-impl<K: 'static, V: 'static, R: Runtime> DistributedCache<K, V, R> {
+impl<K: 'static, V: 'static> DistributedCache<K, V> {
     /// Returns the current time on the clock that orders writes.
     pub(in crate::cache) fn timestamp(&self) -> u64 {
         self.0.replicas.clock.now(self.runtime().wall_clock()).nanos

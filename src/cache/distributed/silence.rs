@@ -8,7 +8,7 @@ use std::mem;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use mtaio_runtime::{Ambient, Instant, Runtime, RuntimeExt, Task};
+use mtaio_runtime::{Ambient, DynRuntime, Instant, Runtime, RuntimeExt, Task};
 
 use super::replicas::Replicas;
 use crate::cache::node::NodeError;
@@ -51,7 +51,7 @@ impl Silence {
         lock(&self.0).status == Status::Silent
     }
 
-    pub(super) fn begin<'a, R: Runtime>(&'a self, rt: &'a R) -> PendingCall<'a, R> {
+    pub(super) fn begin<'a>(&'a self, rt: &'a DynRuntime) -> PendingCall<'a> {
         PendingCall { silence: self, rt, begun: rt.now() }
     }
 
@@ -67,13 +67,13 @@ impl Silence {
 }
 
 /// A call without a reply yet. Dropping it abandons the call.
-pub(super) struct PendingCall<'a, R: Runtime> {
+pub(super) struct PendingCall<'a> {
     silence: &'a Silence,
-    rt: &'a R,
+    rt: &'a DynRuntime,
     begun: Instant,
 }
 
-impl<R: Runtime> PendingCall<'_, R> {
+impl PendingCall<'_> {
     pub(super) fn end<T>(self, answer: &Answer<T>) {
         match answer {
             Err(elapsed) | Ok(Err(NodeError::Elapsed(elapsed))) if elapsed.is_inherited() => return,
@@ -85,7 +85,7 @@ impl<R: Runtime> PendingCall<'_, R> {
     }
 }
 
-impl<R: Runtime> Drop for PendingCall<'_, R> {
+impl Drop for PendingCall<'_> {
     fn drop(&mut self) {
         let waited = self.rt.now().saturating_duration_since(self.begun);
         let mut state = lock(&self.silence.0);
@@ -95,7 +95,7 @@ impl<R: Runtime> Drop for PendingCall<'_, R> {
     }
 }
 
-impl<R: Runtime> Replicas<R> {
+impl Replicas {
     /// Fails if `node` is known to be silent, and starts a probe if it might be.
     pub(super) fn check_silence(&self, node: usize) -> Result<(), NodeError> {
         let mut state = lock(&self.members[node].silence.0);

@@ -39,7 +39,7 @@ pub(in crate::cache) enum Recheck {
     Unreachable,
 }
 
-impl<K: 'static, V: 'static, R: Runtime> DistributedCache<K, V, R> {
+impl<K: 'static, V: 'static> DistributedCache<K, V> {
     /// Reads the keys of `substitutes` again, and returns a result for each, with its position.
     pub(in crate::cache) async fn recheck(
         &self,

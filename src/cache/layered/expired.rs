@@ -45,7 +45,7 @@ impl<K> Suspects<K> {
     }
 }
 
-impl<K: Hash + Eq + Clone + 'static, V: 'static, R: Runtime> Inner<K, V, R> {
+impl<K: Hash + Eq + Clone + 'static, V: 'static> Inner<K, V> {
     /// Whether reports of expiries can remove values that would otherwise be served stale.
     pub(super) fn has_suspects(&self) -> bool {
         self.serves_stale() && self.invalidations.iter().any(|source| source.may_report_expiry)
@@ -114,11 +114,10 @@ impl<K: Hash + Eq + Clone + 'static, V: 'static, R: Runtime> Inner<K, V, R> {
     }
 }
 
-impl<K, V, R> Inner<K, V, R>
+impl<K, V> Inner<K, V>
 where
     K: Hash + Eq + Clone + Send + Sync + 'static,
     V: Clone + Send + Sync + 'static,
-    R: Runtime,
 {
     /// Caches values that this process has just loaded and stored, by reading them from the nodes.
     ///

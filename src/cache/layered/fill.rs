@@ -40,10 +40,10 @@ use crate::sync::{KeyedState, lock};
 type Resolved<K, V> = Vec<(K, Near<V>)>;
 
 /// A key that has to be loaded from the origin.
-struct Missing<'a, K, V, R: Runtime> {
+struct Missing<'a, K, V> {
     key: K,
     miss: Miss,
-    read_back: ReadBack<'a, K, V, R>,
+    read_back: ReadBack<'a, K, V>,
 }
 
 /// Why a key is missing.
@@ -57,11 +57,11 @@ enum Miss {
 }
 
 /// A key whose load has succeeded.
-struct Loaded<'a, K, V, R: Runtime> {
+struct Loaded<'a, K, V> {
     key: K,
     value: Option<V>,
     write_back: WriteBack,
-    read_back: ReadBack<'a, K, V, R>,
+    read_back: ReadBack<'a, K, V>,
 }
 
 /// How far a loaded value has come on its way to the nodes.
@@ -79,20 +79,19 @@ enum WriteBack {
 }
 
 /// Whether a value is [read back](Inner::read_back) once it is stored.
-enum ReadBack<'a, K, V, R: Runtime> {
+enum ReadBack<'a, K, V> {
     /// The cache serves no stale values, or its nodes report no expiries.
     Never,
     /// The write replaces an entry, which the nodes will report.
     Always,
     /// The lease shares the key's flight, so any invalidation since the fetch began revokes it.
-    IfRevoked(Lease<'a, K, Near<V>, R>),
+    IfRevoked(Lease<'a, K, Near<V>>),
 }
 
-impl<K, V, R> Inner<K, V, R>
+impl<K, V> Inner<K, V>
 where
     K: Hash + Eq + Clone + Send + Sync + 'static,
     V: Clone + Send + Sync + 'static,
-    R: Runtime,
 {
     /// Reads keys from the nodes, and loads those that are missing there.
     pub(super) async fn fill<F, Fut, L, E>(
@@ -144,14 +143,14 @@ where
     }
 
     /// Warns if a stale value is about to replace the origin's error, whose type is `kind`.
-    fn warn_if_stale(&self, missing: &[Missing<'_, K, V, R>], kind: &str) {
+    fn warn_if_stale(&self, missing: &[Missing<'_, K, V>], kind: &str) {
         let may_warn = log::wants_warnings() && self.settings.stale_on_error.is_some();
         if may_warn && missing.iter().any(|one| self.local.has_stale(&one.key)) {
             self.local.log.stale_served(self.remote.runtime(), kind);
         }
     }
 
-    async fn fetch(&self, keys: Vec<K>, epoch: u64) -> (Resolved<K, V>, Vec<Missing<'_, K, V, R>>) {
+    async fn fetch(&self, keys: Vec<K>, epoch: u64) -> (Resolved<K, V>, Vec<Missing<'_, K, V>>) {
         let has_suspects = self.has_suspects();
         let lease = |key| has_suspects.then(|| self.local.lease::<K>(key));
         let leases: Vec<_> = keys.iter().map(lease).collect();
@@ -217,8 +216,8 @@ where
     /// Ends each write-back that is due, and returns when the writes were sent.
     async fn write_back(
         &self,
-        loaded: &mut [Loaded<'_, K, V, R>],
-        watch: &Watch<'_, K, V, R>,
+        loaded: &mut [Loaded<'_, K, V>],
+        watch: &Watch<'_, K, V>,
     ) -> Instant {
         let mut puts = Vec::new();
         let mut substitutes = Vec::new();
@@ -264,7 +263,7 @@ where
     /// the load at `begun`, and the write at `sent`.
     fn resolve_loaded(
         &self,
-        loaded: Vec<Loaded<'_, K, V, R>>,
+        loaded: Vec<Loaded<'_, K, V>>,
         resolved: &mut Resolved<K, V>,
         epoch: u64,
         begun: Instant,
@@ -334,12 +333,12 @@ where
     }
 }
 
-fn keys_of<K: Clone, V, R: Runtime>(missing: &[Missing<'_, K, V, R>]) -> Vec<K> {
+fn keys_of<K: Clone, V>(missing: &[Missing<'_, K, V>]) -> Vec<K> {
     missing.iter().map(|one| one.key.clone()).collect()
 }
 
 /// Returns the leases to write back, with their keys' positions in the [`Watch`].
-fn gaps_of<'m, K, V, R: Runtime>(missing: &'m [Missing<'_, K, V, R>]) -> Vec<(usize, &'m Gap)> {
+fn gaps_of<'m, K, V>(missing: &'m [Missing<'_, K, V>]) -> Vec<(usize, &'m Gap)> {
     let gaps = missing.iter().enumerate().filter_map(|(place, one)| match &one.miss {
         Miss::NotFound(gap) => Some((place, gap)),
         Miss::Undecodable(_) | Miss::Unreachable => None,
@@ -347,10 +346,10 @@ fn gaps_of<'m, K, V, R: Runtime>(missing: &'m [Missing<'_, K, V, R>]) -> Vec<(us
     gaps.collect()
 }
 
-fn with_values<K: Hash + Eq, V, R: Runtime>(
-    missing: Vec<Missing<'_, K, V, R>>,
+fn with_values<K: Hash + Eq, V>(
+    missing: Vec<Missing<'_, K, V>>,
     mut values: HashMap<K, V, KeyedState>,
-) -> Vec<Loaded<'_, K, V, R>> {
+) -> Vec<Loaded<'_, K, V>> {
     let loaded = missing.into_iter().map(|Missing { key, miss, read_back }| {
         let value = values.remove(&key);
         Loaded { key, value, write_back: WriteBack::Due(miss), read_back }

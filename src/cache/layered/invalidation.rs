@@ -4,17 +4,14 @@ use std::error::Error;
 use std::hash::Hash;
 use std::sync::{Arc, OnceLock};
 
-use mtaio_runtime::Runtime;
-
 use super::layered_cache::LayeredCache;
 use crate::cache::local::invalidation::Invalidate;
 use crate::event::{Listener, Priority, View};
 
-impl<K, V, R> LayeredCache<K, V, R>
+impl<K, V> LayeredCache<K, V>
 where
     K: Hash + Eq + Clone + Send + Sync + 'static,
     V: Clone + Send + Sync + 'static,
-    R: Runtime,
 {
     /// Removes the keys that `which` returns for each event, from the near cache and from the nodes.
     ///

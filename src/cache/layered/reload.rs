@@ -2,14 +2,12 @@
 
 use std::hash::Hash;
 
-use mtaio_runtime::Runtime;
-
 use super::builder::LayeredSettings;
 use super::layered_cache::LayeredCache;
 use crate::cache::local::settings::{CacheSettings, MAX_CAPACITY};
 use crate::config::{ConfigError, check};
 
-impl<K: Hash + Eq, V, R: Runtime> LayeredCache<K, V, R> {
+impl<K: Hash + Eq, V> LayeredCache<K, V> {
     /// Changes the local capacity while the cache is in use. Entries that still fit are kept.
     ///
     /// # Errors

@@ -140,16 +140,16 @@ impl Evidence {
 }
 
 /// Watches the keys of one load, which it identifies by their positions.
-pub(super) struct Watch<'a, K, V, R: Runtime> {
-    cache: &'a Inner<K, V, R>,
+pub(super) struct Watch<'a, K, V> {
+    cache: &'a Inner<K, V>,
     ids: Vec<Id>,
     pub(super) begun: Instant,
 }
 
-impl<'a, K: Hash + Eq + Clone + 'static, V: 'static, R: Runtime> Watch<'a, K, V, R> {
+impl<'a, K: Hash + Eq + Clone + 'static, V: 'static> Watch<'a, K, V> {
     /// Starts to watch `keys`. Call this after reading them from the nodes, and before loading them.
     pub(super) fn new<'k>(
-        cache: &'a Inner<K, V, R>,
+        cache: &'a Inner<K, V>,
         keys: impl ExactSizeIterator<Item = &'k K>,
     ) -> Self {
         let begun = cache.remote.runtime().now();
@@ -275,7 +275,7 @@ impl<'a, K: Hash + Eq + Clone + 'static, V: 'static, R: Runtime> Watch<'a, K, V,
     }
 }
 
-impl<K, V, R: Runtime> Drop for Watch<'_, K, V, R> {
+impl<K, V> Drop for Watch<'_, K, V> {
     fn drop(&mut self) {
         let mut watched = lock(&self.cache.watches.0);
         for id in &self.ids {

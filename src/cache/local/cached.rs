@@ -2,8 +2,6 @@ use std::future::Future;
 use std::hash::{BuildHasher, Hash};
 use std::sync::Arc;
 
-use mtaio_runtime::{DynRuntime, Runtime};
-
 use super::ttl_cache::TtlCache;
 use crate::cache::error::LoadError;
 use crate::callback::Callback;
@@ -31,13 +29,12 @@ use crate::sync::KeyedState;
 /// # }).unwrap();
 /// ```
 #[doc(alias = "memoize")]
-pub fn cached<K, V, R, S, A, Key, F>(
-    cache: &Arc<TtlCache<K, V, R, S>>,
+pub fn cached<K, V, S, A, Key, F>(
+    cache: &Arc<TtlCache<K, V, S>>,
     key: Key,
     f: F,
-) -> Cached<K, V, Key, F, R, S>
+) -> Cached<K, V, Key, F, S>
 where
-    R: Runtime,
     Key: Fn(&A) -> K,
     F: Callback<A>,
 {
@@ -45,17 +42,16 @@ where
 }
 
 /// A function whose results are cached, returned by [`cached`].
-pub struct Cached<K, V, Key, F, R: Runtime = DynRuntime, S = KeyedState> {
-    cache: Arc<TtlCache<K, V, R, S>>,
+pub struct Cached<K, V, Key, F, S = KeyedState> {
+    cache: Arc<TtlCache<K, V, S>>,
     key: Key,
     f: F,
 }
 
-impl<K, V, Key, F, R, S> Cached<K, V, Key, F, R, S>
+impl<K, V, Key, F, S> Cached<K, V, Key, F, S>
 where
     K: Hash + Eq + Clone + Send + Sync + 'static,
     V: Clone + Send + Sync + 'static,
-    R: Runtime,
     S: BuildHasher + Send + Sync + 'static,
 {
     /// Returns the cached result for `arg`, or calls the function and caches its result. Concurrent calls
@@ -82,7 +78,7 @@ where
     }
 
     /// Returns the cache.
-    pub const fn cache(&self) -> &Arc<TtlCache<K, V, R, S>> {
+    pub const fn cache(&self) -> &Arc<TtlCache<K, V, S>> {
         &self.cache
     }
 }
@@ -96,5 +92,5 @@ where
     f.call(arg)
 }
 
-clone_fields! { [K, V, Key: Clone, F: Clone, R: Runtime, S] Cached[K, V, Key, F, R, S] { cache, key, f } }
-debug_shows! { [K, V, Key, F, R: Runtime, S] Cached[K, V, Key, F, R, S] { cache: cache } }
+clone_fields! { [K, V, Key: Clone, F: Clone, S] Cached[K, V, Key, F, S] { cache, key, f } }
+debug_shows! { [K, V, Key, F, S] Cached[K, V, Key, F, S] { cache: cache } }

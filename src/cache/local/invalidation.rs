@@ -1,8 +1,6 @@
 use std::hash::{BuildHasher, Hash};
 use std::sync::{Arc, OnceLock};
 
-use mtaio_runtime::Runtime;
-
 use super::ttl_cache::TtlCache;
 use crate::event::{Listener, Priority, View};
 
@@ -26,11 +24,10 @@ impl<K> Invalidate<K> {
     }
 }
 
-impl<K, V, R, S> TtlCache<K, V, R, S>
+impl<K, V, S> TtlCache<K, V, S>
 where
     K: Hash + Eq + Send + Sync + 'static,
     V: Send + Sync + 'static,
-    R: Runtime,
     S: BuildHasher + Send + Sync + 'static,
 {
     /// Removes the keys that `which` returns for each event.

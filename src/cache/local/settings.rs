@@ -98,7 +98,7 @@ impl CacheSettings {
     }
 }
 
-impl<K: Hash + Eq, V, R: Runtime, S> TtlCache<K, V, R, S> {
+impl<K: Hash + Eq, V, S> TtlCache<K, V, S> {
     /// Whether the capacity limits the number of entries rather than their total weight.
     pub(crate) const fn counts_entries(&self) -> bool {
         self.functions.weigher.is_none()

@@ -4,8 +4,6 @@ use std::borrow::Borrow;
 use std::hash::{BuildHasher, Hash};
 use std::sync::Arc;
 
-use mtaio_runtime::{DynRuntime, Runtime};
-
 use super::ttl_cache::TtlCache;
 use crate::cache::error::LoadError;
 use crate::macros::{clone_fields, debug_shows};
@@ -17,11 +15,11 @@ use crate::sync::KeyedState;
 
 /// The stage added by [`Builder::cache`]. Run a policy that has this stage with
 /// [`run_for`](crate::policy::Policy::run_for), which takes the cache key.
-pub struct CacheStage<K, V, R: Runtime = DynRuntime, S = KeyedState> {
-    cache: Arc<TtlCache<K, V, R, S>>,
+pub struct CacheStage<K, V, S = KeyedState> {
+    cache: Arc<TtlCache<K, V, S>>,
 }
 
-impl<S, R: Runtime, L: Listener + Clone> Builder<S, R, L> {
+impl<S, L: Listener + Clone> Builder<S, L> {
     /// Returns the cached result for the key that the policy is [run for](crate::policy::Policy::run_for), or runs the
     /// inner stages and caches their result.
     ///
@@ -57,24 +55,21 @@ impl<S, R: Runtime, L: Listener + Clone> Builder<S, R, L> {
     /// # }).unwrap();
     /// ```
     #[expect(clippy::type_complexity, reason = "it is long, and named nowhere")]
-    pub fn cache<K, V, C, H>(
+    pub fn cache<K, V, H>(
         self,
-        cache: &Arc<TtlCache<K, V, C, H>>,
-    ) -> Builder<Around<S, CacheStage<K, V, C, H>>, R, L>
-    where
-        C: Runtime,
-    {
+        cache: &Arc<TtlCache<K, V, H>>,
+    ) -> Builder<Around<S, CacheStage<K, V, H>>, L>
+where {
         self.stage(CacheStage { cache: Arc::clone(cache) })
     }
 }
 
-impl<Q, K, T, E, R, H> KeyStage<Q, T, E> for CacheStage<K, T, R, H>
+impl<Q, K, T, E, H> KeyStage<Q, T, E> for CacheStage<K, T, H>
 where
     Q: Hash + Eq + ToOwned<Owned = K> + Sync + ?Sized,
     K: Hash + Eq + Clone + Borrow<Q> + Send + Sync,
     T: Clone + Send + Sync + 'static,
     E: Clone + Send + Sync + 'static,
-    R: Runtime,
     H: BuildHasher + Send + Sync,
 {
     #[inline]
@@ -92,11 +87,10 @@ where
     }
 }
 
-impl<K, V, R, S> Stageable for CacheStage<K, V, R, S>
+impl<K, V, S> Stageable for CacheStage<K, V, S>
 where
     K: Send + Sync,
     V: Send + Sync,
-    R: Runtime,
     S: Send + Sync,
 {
     type Calls = Once;
@@ -106,5 +100,5 @@ where
     }
 }
 
-clone_fields! { [K, V, R: Runtime, S] CacheStage[K, V, R, S] { cache } }
-debug_shows! { [K, V, R: Runtime, S] CacheStage[K, V, R, S] { cache: cache } }
+clone_fields! { [K, V, S] CacheStage[K, V, S] { cache } }
+debug_shows! { [K, V, S] CacheStage[K, V, S] { cache: cache } }

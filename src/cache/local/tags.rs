@@ -4,15 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::BuildHasher;
 use std::mem;
 
-use mtaio_runtime::Runtime;
-
 use super::ttl_cache::TtlCache;
 use crate::cache::tags::number;
 
 /// A function that returns the tags of an entry, as [numbers](number).
 pub(crate) type TagsOf<K, V> = Box<dyn Fn(&K, &V) -> Vec<u64> + Send + Sync>;
 
-impl<K, V, R: Runtime, S: BuildHasher> TtlCache<K, V, R, S> {
+impl<K, V, S: BuildHasher> TtlCache<K, V, S> {
     /// Removes all entries with this [tag](crate::cache::TtlCacheBuilder::tags_of).
     ///
     /// This takes constant time, regardless of the number of entries. Once it returns, lookups no longer find the

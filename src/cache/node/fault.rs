@@ -39,11 +39,11 @@ use crate::time::random_up_to;
 /// ```
 #[doc(alias = "fault injection")]
 #[doc(alias = "chaos testing")]
-pub struct FaultNode<N, R: Runtime = DynRuntime>(Arc<Inner<N, R>>);
+pub struct FaultNode<N>(Arc<Inner<N>>);
 
-struct Inner<N, R> {
+struct Inner<N> {
     node: N,
-    rt: R,
+    rt: DynRuntime,
     state: Mutex<State>,
 }
 
@@ -88,11 +88,11 @@ impl<N: CacheNode> FaultNode<N> {
     /// [`ConfigError`] if a probability is outside 0 to 1, if the probabilities add up to more than 1, or if the
     /// maximum latency is below the minimum or above 100 years.
     pub fn new<R: Runtime>(rt: &R, node: N, faults: NodeFaults) -> Result<Self, ConfigError> {
-        Self::with_runtime(&DynRuntime::new(rt), node, faults)
+        faults.check()?;
+        let state = State { faults, link: Link::Up, cut: None, stats: FaultNodeStats::default() };
+        Ok(Self(Arc::new(Inner { node, rt: DynRuntime::new(rt), state: Mutex::new(state) })))
     }
-}
 
-impl<N: CacheNode, R: Runtime> FaultNode<N, R> {
     /// Returns the wrapped node, which bypasses fault injection.
     pub fn node(&self) -> &N {
         &self.0.node
@@ -131,13 +131,6 @@ impl<N: CacheNode, R: Runtime> FaultNode<N, R> {
     /// Returns the counters of this node.
     pub fn stats(&self) -> FaultNodeStats {
         lock(&self.0.state).stats
-    }
-
-    /// Like [`new`](FaultNode::new), but keeps the runtime's concrete type, which avoids dynamic dispatch.
-    pub fn with_runtime(rt: &R, node: N, faults: NodeFaults) -> Result<Self, ConfigError> {
-        faults.check()?;
-        let state = State { faults, link: Link::Up, cut: None, stats: FaultNodeStats::default() };
-        Ok(Self(Arc::new(Inner { node, rt: rt.clone(), state: Mutex::new(state) })))
     }
 
     fn call<'a, T: Send + 'a>(
@@ -185,7 +178,7 @@ impl<N: CacheNode, R: Runtime> FaultNode<N, R> {
     }
 }
 
-impl<N: CacheNode, R: Runtime> CacheNode for FaultNode<N, R> {
+impl<N: CacheNode> CacheNode for FaultNode<N> {
     pass_calls!(Self::call);
 
     fn has_atomic_insert_if(&self) -> bool {
@@ -197,8 +190,8 @@ impl<N: CacheNode, R: Runtime> CacheNode for FaultNode<N, R> {
     }
 }
 
-clone_fields! { [N, R: Runtime] FaultNode[N, R] { 0 } }
-debug_shows! { [N: CacheNode, R: Runtime] FaultNode[N, R] { link: link(), stats: stats() } }
+clone_fields! { [N] FaultNode[N] { 0 } }
+debug_shows! { [N: CacheNode] FaultNode[N] { link: link(), stats: stats() } }
 
 /// The random faults of a [`FaultNode`]. Default: none.
 ///

@@ -5,15 +5,13 @@
 
 use std::future::Future;
 
-use mtaio_runtime::Runtime;
-
 use self::sealed::Fallible;
 use super::adaptive_concurrency::AdaptiveConcurrency;
 use crate::callback::Callback;
 use crate::limit::error::AcquireError;
 use crate::limit::limiter::{LimitedRun, LimiterExt, Outcome, wrap_judged};
 
-impl<R: Runtime> AdaptiveConcurrency<R> {
+impl AdaptiveConcurrency {
     /// Waits for a permit, and then runs `future`, which must return a `Result`.
     ///
     /// The limiter learns from the latency of an `Ok`. It ignores an `Err`, since a service that
@@ -55,7 +53,7 @@ impl<R: Runtime> AdaptiveConcurrency<R> {
     ) -> impl Fn(A) -> LimitedRun<F::Output>
     + AsyncFn(A) -> Result<F::Output, AcquireError>
     + Clone
-    + use<R, A, F>
+    + use<A, F>
     where
         F: Callback<A, Output: Fallible + Send, Future: Send> + Send + 'static,
         A: Send + 'static,

@@ -3,7 +3,7 @@ use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
 use futures_util::future::select;
-use mtaio_runtime::{Coop, Instant, Runtime};
+use mtaio_runtime::{Coop, DynRuntime, Instant, Runtime};
 
 use crate::limit::concurrency::concurrency_limiter::ConcurrencyLimiter;
 use crate::limit::core::Core;
@@ -17,26 +17,26 @@ use crate::time::WaitLimit;
 
 /// The time budget shared by all resources of an [`AdaptiveRateLimiter`](crate::limit::AdaptiveRateLimiter). A call to a
 /// resource limited to 20 calls per second uses 50 ms of it.
-pub(super) struct SharedBudget<R: Runtime> {
+pub(super) struct SharedBudget {
     /// A single wait queue for the callers of all resources. The first waiter holds the permit.
     /// Callers that don't have to wait never take it, because others would mistake them for waiters.
-    turn: ConcurrencyLimiter<R>,
-    reserved: Mutex<Reserved<R>>,
+    turn: ConcurrencyLimiter,
+    reserved: Mutex<Reserved>,
     rate_changes: Signal,
 }
 
 /// The time reserved by admitted calls. It is at most one burst of the last call's resource, so it
 /// shrinks and grows with that resource's period.
-struct Reserved<R: Runtime> {
+struct Reserved {
     until: Instant,
     /// Identifies the last call's resource.
-    resource: Weak<Core<TokenBucket, R>>,
+    resource: Weak<Core<TokenBucket>>,
     /// That resource's time per call.
     period: Duration,
 }
 
-impl<R: Runtime> SharedBudget<R> {
-    pub(super) fn new(rt: &R) -> Self {
+impl SharedBudget {
+    pub(super) fn new(rt: &DynRuntime) -> Self {
         let turn = ConcurrencyLimiter::with_heaviest(rt, 1, 1).admit_late_calls();
         let reserved =
             Reserved { until: Instant::ZERO, resource: Weak::new(), period: Duration::ZERO };
@@ -46,8 +46,8 @@ impl<R: Runtime> SharedBudget<R> {
     /// Waits until the budget allows a call at the rate and burst of `resource`, which may change during the wait.
     pub(super) async fn acquire(
         &self,
-        rt: &R,
-        resource: &RateLimiter<R>,
+        rt: &DynRuntime,
+        resource: &RateLimiter,
     ) -> Result<(), AcquireError> {
         Coop::new().await;
         if self.try_acquire(rt, resource).is_ok() {
@@ -74,15 +74,15 @@ impl<R: Runtime> SharedBudget<R> {
 
     pub(super) fn try_acquire(
         &self,
-        rt: &R,
-        resource: &RateLimiter<R>,
+        rt: &DynRuntime,
+        resource: &RateLimiter,
     ) -> Result<(), TryAcquireError> {
         self.turn.check_idle()?;
         self.take(rt, resource, false).map_err(|due| limited(Some(due), rt.now()))
     }
 
     /// Applies the new rates of the `changed` resources to the reserved time and to the first waiter.
-    pub(super) fn follow(&self, changed: &[RateLimiter<R>], now: Instant) {
+    pub(super) fn follow(&self, changed: &[RateLimiter], now: Instant) {
         let mut reserved = lock(&self.reserved);
         let last = reserved.resource.as_ptr();
         if let Some(resource) = changed.iter().find(|one| Arc::as_ptr(&one.core) == last) {
@@ -105,7 +105,12 @@ impl<R: Runtime> SharedBudget<R> {
     }
 
     /// Reserves the time for one call, or returns when that will be possible.
-    fn take(&self, rt: &R, resource: &RateLimiter<R>, has_waited: bool) -> Result<(), Instant> {
+    fn take(
+        &self,
+        rt: &DynRuntime,
+        resource: &RateLimiter,
+        has_waited: bool,
+    ) -> Result<(), Instant> {
         let mut reserved = lock(&self.reserved);
         // Read the clock under the lock. With an older reading, another thread's call would look
         // like a reservation in the future.
@@ -123,7 +128,7 @@ impl<R: Runtime> SharedBudget<R> {
     }
 }
 
-fn period_and_burst<R: Runtime>(resource: &RateLimiter<R>) -> (Duration, u32) {
+fn period_and_burst(resource: &RateLimiter) -> (Duration, u32) {
     let quota = resource.core.lock().semaphore.supply.quota;
     (Duration::from_nanos((quota.rate.period >> Rate::FRACTION) as u64), quota.burst)
 }

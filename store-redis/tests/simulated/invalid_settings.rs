@@ -14,7 +14,7 @@ use mtaio_sim::Sim;
 /// A node that never connects.
 fn build(rt: &Sim, builder: RedisBuilder) -> Result<RedisNode, ConfigError> {
     let nobody = async |_: Address| Ok(Cursor::new(Vec::new()));
-    builder.clone().build_with_runtime(rt, nobody).map(drop).and(builder.build(rt, nobody))
+    builder.clone().build(rt, nobody).map(drop).and(builder.build(rt, nobody))
 }
 
 fn builder() -> RedisBuilder {

@@ -24,11 +24,8 @@ pub(crate) fn refuse(rt: &Sim, table: &mut Table) {
 type Cache = TtlCache<u32, u32>;
 type Build = fn(&Sim, TtlCacheBuilder<u32, u32>) -> Result<(), ConfigError>;
 
-const BUILDS: [(&str, Build); 3] = [
+const BUILDS: [(&str, Build); 2] = [
     ("cache::TtlCacheBuilder::build", |rt, builder| builder.build(rt).map(drop)),
-    ("cache::TtlCacheBuilder::build_with_runtime", |rt, builder| {
-        builder.build_with_runtime(rt).map(drop)
-    }),
     ("cache::TtlCacheBuilder::build_with_hasher", |rt, builder| {
         builder.hasher(KeyedState::new(rt)).build_with_hasher(rt).map(drop)
     }),
@@ -119,9 +116,6 @@ fn nodes(rt: &Sim, table: &mut Table) {
     table.each("cache::MemoryNode::new", "capacity", capacities(), allowed, |n| {
         MemoryNode::new(rt, n)
     });
-    table.each("cache::MemoryNode::with_runtime", "capacity", capacities(), allowed, |n| {
-        MemoryNode::<Sim>::with_runtime(rt, n)
-    });
     let node = || MemoryNode::new(rt, 1_000).unwrap();
     table.each("cache::MemoryNode::invalidations", "capacity", [0], SOME, |n| {
         node().invalidations(n)
@@ -148,13 +142,6 @@ fn nodes(rt: &Sim, table: &mut Table) {
         "0.5",
         allowed,
         FaultNode::new(rt, node(), too_much),
-    );
-    table.refused(
-        "cache::FaultNode::with_runtime",
-        "errors",
-        "0.5",
-        allowed,
-        FaultNode::with_runtime(rt, node(), too_much),
     );
     table.refused(
         "cache::FaultNode::set_faults",
@@ -191,13 +178,6 @@ fn distributed(rt: &Sim, table: &mut Table) {
         "0",
         "1 to 256 of them",
         shared(rt, &[]).build(rt),
-    );
-    table.refused(
-        "cache::DistributedCacheBuilder::build_with_runtime",
-        "node",
-        "0",
-        "1 to 256 of them",
-        shared(rt, &[]).build_with_runtime(rt),
     );
     table.refused(
         "cache::DistributedCacheBuilder::build",

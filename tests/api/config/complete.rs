@@ -92,11 +92,9 @@ const OTHERS: &[(&str, &str)] = &[
     ("policy::Builder::pause_on_retry_after_with", "pause_on_retry_after"),
     // An earlier setting.
     ("cache::FaultNode::new", "errors"),
-    ("cache::FaultNode::with_runtime", "errors"),
     ("monitor::Histogram::new", "bounds"),
     ("cache::TtlCacheBuilder::build", "capacity"),
     ("cache::TtlCacheBuilder::build_with_hasher", "capacity"),
-    ("cache::TtlCacheBuilder::build_with_runtime", "capacity"),
     ("event::Batched::on", "size"),
     ("limit::AdaptiveConcurrency::new", "start"),
     ("policy::RetryBudgetBuilder::build", "ratio"),
@@ -104,7 +102,6 @@ const OTHERS: &[(&str, &str)] = &[
     ("supervisor::Supervisor::restart", "restarts"),
     ("time::Backoff::delays", "factor"),
     ("time::Backoff::validate", "factor"),
-    ("limit::AdaptiveConcurrency::with_runtime", "tolerance"),
 ];
 
 #[test]

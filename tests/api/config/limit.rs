@@ -98,14 +98,8 @@ fn rates(rt: &Sim, table: &mut Table) {
         table.each("limit::RateLimiter::new", "burst", burst, allowed, |n| {
             RateLimiter::new(rt, slow(), n)
         });
-        table.each("limit::RateLimiter::with_runtime", "burst", burst, allowed, |n| {
-            RateLimiter::with_runtime(rt, slow(), n)
-        });
         table.each("limit::KeyedRateLimiter::new", "burst", burst, allowed, |n| {
             KeyedRateLimiter::<u32>::new(rt, slow(), n)
-        });
-        table.each("limit::KeyedRateLimiter::with_runtime", "burst", burst, allowed, |n| {
-            KeyedRateLimiter::<u32, Sim>::with_runtime(rt, slow(), n)
         });
     }
     // Some bursts are too large for some rates.
@@ -138,17 +132,14 @@ fn windows(rt: &Sim, table: &mut Table) {
         table.period("limit::WindowLimiter::new", "window", |d| {
             WindowLimiter::new(rt, window(d), 1)
         });
-        table.period("limit::WindowLimiter::with_runtime", "window", |d| {
-            WindowLimiter::with_runtime(rt, window(d), 1)
-        });
         table.each("limit::WindowLimiter::new", "limit", [0_u32], SOME, |n| {
             WindowLimiter::new(rt, window(second), n)
         });
         table.period("limit::WindowLimiter::aligned", "window", |d| {
             WindowLimiter::aligned(rt, window(d), 1, second)
         });
-        table.each("limit::WindowLimiter::aligned_with_runtime", "limit", [0_u32], SOME, |n| {
-            WindowLimiter::aligned_with_runtime(rt, window(second), n, second)
+        table.each("limit::WindowLimiter::aligned", "limit", [0_u32], SOME, |n| {
+            WindowLimiter::aligned(rt, window(second), n, second)
         });
     }
 }
@@ -157,9 +148,6 @@ fn permits(rt: &Sim, table: &mut Table) {
     let limiter = ConcurrencyLimiter::new(rt, 8).unwrap();
     table.each("limit::ConcurrencyLimiter::new", "limit", [0_u32], SOME, |n| {
         ConcurrencyLimiter::new(rt, n)
-    });
-    table.each("limit::ConcurrencyLimiter::with_runtime", "limit", [0_u32], SOME, |n| {
-        ConcurrencyLimiter::with_runtime(rt, n)
     });
     table.each("limit::ConcurrencyLimiter::set_limit", "limit", [0_u32], SOME, |n| {
         limiter.set_limit(n)
@@ -204,13 +192,6 @@ fn adaptive_concurrency(rt: &Sim, table: &mut Table) {
     table.each("limit::Adaptation::tolerance", "tolerance", tolerances, "1.05 to 10", |times| {
         found(Adaptation::new().tolerance(times))
     });
-    table.each(
-        "limit::AdaptiveConcurrency::with_runtime",
-        "tolerance",
-        [f64::NAN],
-        "1.05 to 10",
-        |times| AdaptiveConcurrency::with_runtime(rt, Adaptation::new().tolerance(times)),
-    );
     let limiter = found(Adaptation::new()).unwrap();
     table.period("limit::AdaptiveConcurrency::max_wait", "max_wait", |d| {
         limiter.clone().max_wait(d)

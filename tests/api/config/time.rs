@@ -10,9 +10,6 @@ pub(crate) fn refuse(rt: &Sim, table: &mut Table) {
     table.period("time::interval", "period", |d| interval(rt, d));
     table.period("time::Interval::new", "period", |d| Interval::new(rt, d));
     table.period("time::TimeoutGroup::new", "limit", |d| TimeoutGroup::<()>::new(rt, d));
-    table.period("time::TimeoutGroup::with_runtime", "limit", |d| {
-        TimeoutGroup::<(), Sim>::with_runtime(rt, d)
-    });
     table.period("time::Timeouts::default", "default", |d| Timeouts::new(rt).default(d));
 
     let answer = async |step: Step| Ok::<_, String>(step.index);

@@ -42,10 +42,6 @@ fn futures_of_policies_keep_their_auto_traits() {
     assert_impl!(timeout.run(run), Send, UnwindSafe, RefUnwindSafe);
     assert_impl!(timeout.run_stream(open), Send);
 
-    let concrete = Policy::with_runtime(&rt).hedge(Hedge::after(SECOND).unwrap());
-    let concrete = concrete.timeout(SECOND * 2).build().unwrap();
-    assert_impl!(concrete.run(run), Send, Sync, UnwindSafe, RefUnwindSafe);
-
     let optional = Policy::builder(&rt).stage(Some(Fallback::value(1))).build().unwrap();
     assert_impl!(optional.run(run), Send, Sync, UnwindSafe, RefUnwindSafe);
 
@@ -80,7 +76,7 @@ fn futures_of_policies_keep_their_auto_traits() {
 fn futures_of_caches_keep_their_auto_traits() {
     let rt = CurrentTokio;
 
-    let cache = Arc::new(TtlCache::<u32, u32>::builder(1).build_with_runtime(&rt).unwrap());
+    let cache = Arc::new(TtlCache::<u32, u32>::builder(1).build(&rt).unwrap());
     assert_impl!(cache.get_or_load(&1, call), Send);
     assert_impl!(cache.get_or_load_many(&[1], |_| call::<Vec<_>>()), Send);
     assert_impl!(cache.get_or_refresh(&1, call), Send);

@@ -66,7 +66,7 @@ async fn spawn_detached(rt: Tokio) {
 }
 
 async fn profiled_task(rt: Tokio) {
-    Profiler::with_runtime(&rt).spawn(&rt, large(())).await.unwrap();
+    Profiler::new(&rt).spawn(&rt, large(())).await.unwrap();
 }
 
 async fn profiled_span(rt: Tokio) {
@@ -83,8 +83,8 @@ async fn run_until_cancelled(_: Tokio) {
     CancellationToken::new().run_until_cancelled(large(())).await.unwrap();
 }
 
-fn executor(rt: &Tokio) -> TaskExecutor<Tokio> {
-    TaskExecutor::with_runtime(rt).limit(1).unwrap()
+fn executor(rt: &Tokio) -> TaskExecutor {
+    TaskExecutor::new(rt).limit(1).unwrap()
 }
 
 async fn executor_run(rt: Tokio) {

@@ -20,7 +20,7 @@ fn log_of(phases: &[(Link, u32)]) -> Vec<String> {
             .build(&rt)
             .unwrap();
         let cache =
-            LayeredCache::<u32, u32, _>::builder(&shared).local_ttl(ms(60_000)).build().unwrap();
+            LayeredCache::<u32, u32>::builder(&shared).local_ttl(ms(60_000)).build().unwrap();
 
         let mut keys = 0..;
         for &(link, seconds) in phases {

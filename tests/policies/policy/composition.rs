@@ -15,7 +15,7 @@ async fn all_stages_let_a_good_call_through<R: Runtime>(rt: R) {
     let breaker = CircuitBreaker::builder(&rt).build().unwrap();
     let permits = ConcurrencyLimiter::new(&rt, 2).unwrap();
     let rate = RateLimiter::new(&rt, Rate::per_second(1_000).unwrap(), 100).unwrap();
-    let policy = Policy::with_runtime(&rt)
+    let policy = Policy::builder(&rt)
         .fallback(Fallback::value(0))
         .deadline(LONG)
         .retry(Retry::constant(ms(1)).any_error().build().unwrap())

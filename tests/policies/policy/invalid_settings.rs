@@ -13,7 +13,7 @@ use mtaio_test::ms;
 const SECOND: Duration = Duration::from_secs(1);
 
 #[track_caller]
-fn refused<S: Stageable, R, L>(builder: Builder<S, R, L>, text: &str) {
+fn refused<S: Stageable, L>(builder: Builder<S, L>, text: &str) {
     match builder.build() {
         Ok(_) => panic!("expected the error: {text}"),
         Err(error) => assert_eq!(error.to_string(), text),
@@ -21,7 +21,7 @@ fn refused<S: Stageable, R, L>(builder: Builder<S, R, L>, text: &str) {
 }
 
 #[track_caller]
-fn built<S: Stageable, R, L>(builder: Builder<S, R, L>) {
+fn built<S: Stageable, L>(builder: Builder<S, L>) {
     if let Err(error) = builder.build() {
         panic!("{error}");
     }

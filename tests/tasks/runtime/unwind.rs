@@ -15,7 +15,7 @@ const fn is_unwind_safe<T: UnwindSafe + RefUnwindSafe>(_: &T) {}
 #[test]
 fn an_executor_a_group_and_a_retry_are_unwind_safe() {
     let rt = Smol::global();
-    is_unwind_safe(&TaskExecutor::with_runtime(&rt));
+    is_unwind_safe(&TaskExecutor::new(&rt));
 
     let is_even = |number: &u32| number.is_multiple_of(2);
     let groups: GroupBy<Empty<u32>, bool, _> = empty().group_by(is_even, 1).unwrap();

@@ -40,10 +40,10 @@ impl AsyncClose for Counter {
 }
 
 async fn open<'a, R: Runtime>(
-    scope: &'a ResourceScope<R>,
+    scope: &'a ResourceScope,
     rt: &R,
     counter: &Counter,
-) -> Scoped<'a, Counter, R> {
+) -> Scoped<'a, Counter> {
     rt.yield_now().await;
     scope.add("counter", counter.clone())
 }
@@ -82,7 +82,7 @@ async fn a_scope_of_known_runtime<R: Runtime>(rt: R) {
     let counter = Counter::default();
     let (own, theirs) = (rt.clone(), counter.clone());
     let task = rt.spawn(async move {
-        let scope = ResourceScope::with_runtime(&own);
+        let scope = ResourceScope::new(&own);
         let scope = scope.close_within(Duration::from_secs(5)).expect("valid limit");
         scope
             .run(async |scope| {

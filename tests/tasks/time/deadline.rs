@@ -265,7 +265,7 @@ async fn an_owned_scope_can_be_spawned<R: Runtime>(rt: R) {
 }
 
 async fn timeouts_are_counted<R: Runtime>(rt: R) {
-    let timeouts = Timeouts::with_runtime(&rt).default(ms(5)).expect("valid limit");
+    let timeouts = Timeouts::new(&rt).default(ms(5)).expect("valid limit");
     let clone = timeouts.clone();
     assert_eq!(timeouts.run(ready(1)).await, Ok(1));
     clone.run(pending::<()>()).await.expect_err("should time out");

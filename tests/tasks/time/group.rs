@@ -28,8 +28,8 @@ mtaio_test::in_virtual_time!(
     who_is_late_is_cancelled_and_has_ended,
 );
 
-fn group<R: Runtime, T: Send + 'static>(rt: &R, limit: Duration) -> TimeoutGroup<T, R> {
-    TimeoutGroup::with_runtime(rt, limit).expect("valid limit")
+fn group<R: Runtime, T: Send + 'static>(rt: &R, limit: Duration) -> TimeoutGroup<T> {
+    TimeoutGroup::new(rt, limit).expect("valid limit")
 }
 
 async fn the_results_come_in_the_order_of_spawning<R: Runtime>(rt: R) {

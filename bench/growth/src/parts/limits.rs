@@ -16,7 +16,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 pub(super) fn parts() -> Vec<Part> {
     vec![
         Part::new("concurrency limit: waiters served", 1_000, |rt, n| async move {
-            let limiter = ConcurrencyLimiter::with_runtime(&rt, 1)?;
+            let limiter = ConcurrencyLimiter::new(&rt, 1)?;
             let permit = limiter.try_acquire_owned()?;
             let waiters = waiting((0..n).map(|_| limiter.acquire_owned()));
             drop(permit);
@@ -26,14 +26,14 @@ pub(super) fn parts() -> Vec<Part> {
             Ok(limiter)
         }),
         Part::new("concurrency limit: waiters give up", 1_000, |rt, n| async move {
-            let limiter = ConcurrencyLimiter::with_runtime(&rt, 1)?;
+            let limiter = ConcurrencyLimiter::new(&rt, 1)?;
             let permit = limiter.try_acquire_owned()?;
             drop(waiting((0..n).map(|_| limiter.acquire_owned())));
             drop(permit);
             Ok(limiter)
         }),
         Part::new("rate limit: waiters served", 1_000, |rt, n| async move {
-            let limiter = RateLimiter::with_runtime(&rt, Rate::per_second(1_000)?, 1)?;
+            let limiter = RateLimiter::new(&rt, Rate::per_second(1_000)?, 1)?;
             let waiters: Vec<_> = (0..n)
                 .map(|_| {
                     let limiter = limiter.clone();
@@ -46,8 +46,7 @@ pub(super) fn parts() -> Vec<Part> {
             Ok(limiter)
         }),
         Part::new("keyed limit: keys", 1_000, |rt, n| async move {
-            let limiter =
-                KeyedRateLimiter::<usize, _>::with_runtime(&rt, Rate::per_second(100)?, 1)?;
+            let limiter = KeyedRateLimiter::<usize>::new(&rt, Rate::per_second(100)?, 1)?;
             for key in 0..n {
                 limiter.try_acquire(&key)?;
             }
@@ -62,8 +61,7 @@ pub(super) fn parts() -> Vec<Part> {
             "keyed limit: keys that pass by others with waiters",
             1_000,
             |rt, n| async move {
-                let limiter =
-                    KeyedRateLimiter::<usize, _>::with_runtime(&rt, Rate::per_second(100_000)?, 1)?;
+                let limiter = KeyedRateLimiter::<usize>::new(&rt, Rate::per_second(100_000)?, 1)?;
                 let waiters = waiting((0..n).map(|key| {
                     let limiter = limiter.clone();
                     async move {
@@ -80,7 +78,7 @@ pub(super) fn parts() -> Vec<Part> {
             },
         ),
         Part::new("cache: entries expire", 1_000, |rt, n| async move {
-            let cache = TtlCache::<usize, Item>::builder(1 << 20).build_with_runtime(&rt)?;
+            let cache = TtlCache::<usize, Item>::builder(1 << 20).build(&rt)?;
             for key in 0..n {
                 cache.insert_with_ttl(key, ITEM, MINUTE);
             }
@@ -89,7 +87,7 @@ pub(super) fn parts() -> Vec<Part> {
             Ok(cache)
         }),
         Part::new("cache: entries removed", 1_000, |rt, n| async move {
-            let cache = TtlCache::<usize, Item>::builder(1 << 20).build_with_runtime(&rt)?;
+            let cache = TtlCache::<usize, Item>::builder(1 << 20).build(&rt)?;
             for key in 0..n {
                 cache.insert(key, ITEM);
             }
@@ -99,7 +97,7 @@ pub(super) fn parts() -> Vec<Part> {
             Ok(cache)
         }),
         Part::new("cache: loads in flight", 1_000, |rt, n| async move {
-            let cache = TtlCache::<usize, Item>::builder(1 << 20).build_with_runtime(&rt)?;
+            let cache = TtlCache::<usize, Item>::builder(1 << 20).build(&rt)?;
             let load = async |key: usize| {
                 cache.get_or_load(&key, pending::<Result<Item, Infallible>>).await.is_ok()
             };
@@ -107,7 +105,7 @@ pub(super) fn parts() -> Vec<Part> {
             Ok(cache)
         }),
         Part::new("memory node: entries", 1_000, |rt, n| async move {
-            let node = MemoryNode::with_runtime(&rt, 1 << 30)?;
+            let node = MemoryNode::new(&rt, 1 << 30)?;
             for key in 0..n {
                 node.insert(&key.to_le_bytes(), &ITEM, None).await?;
             }

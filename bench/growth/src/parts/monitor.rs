@@ -65,7 +65,7 @@ pub(super) fn parts() -> Vec<Part> {
             Ok(registry)
         }),
         Part::new("profiler: running spans", 1_000, |rt, n| async move {
-            let profiler = Profiler::with_runtime(&rt).keep_last(1)?;
+            let profiler = Profiler::new(&rt).keep_last(1)?;
             let tasks: Vec<_> = (0..n)
                 .map(|at| profiler.spawn_named(&rt, format!("job {at}"), rt.sleep(SECOND)))
                 .collect();
@@ -77,7 +77,7 @@ pub(super) fn parts() -> Vec<Part> {
             Ok(profiler)
         }),
         Part::new("profiler: spans in a trace", 1_000, |rt, n| async move {
-            let profiler = Profiler::with_runtime(&rt).keep_last(n)?;
+            let profiler = Profiler::new(&rt).keep_last(n)?;
             for at in 0..n {
                 profiler.span(format!("job {}", at % 100)).run(|| ());
             }
@@ -88,7 +88,7 @@ pub(super) fn parts() -> Vec<Part> {
         Part::new("monitor: series that come and go", 100, |rt, n| async move {
             let registry = Registry::with_max_series(2 * n)?;
             let hits = registry.counters("hits_total", "Hits.", ["user"])?;
-            let monitor = Monitor::with_runtime(&rt)
+            let monitor = Monitor::builder(&rt)
                 .registry(&registry)
                 .without_system()
                 .interval(SECOND)
@@ -117,7 +117,7 @@ pub(super) fn parts() -> Vec<Part> {
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Lets the monitor look once, which it does on another thread.
-async fn look<R: Runtime>(rt: &R, monitor: &Monitor<R>) {
+async fn look<R: Runtime>(rt: &R, monitor: &Monitor) {
     let before = monitor.stats().looks;
     monitor.start();
     while monitor.stats().looks == before {

@@ -41,7 +41,7 @@ pub(super) fn parts() -> Vec<Part> {
             Ok(())
         }),
         Part::new("executor: tasks", 1_000, |rt, n| async move {
-            let executor = TaskExecutor::with_runtime(&rt);
+            let executor = TaskExecutor::new(&rt);
             let tasks: Vec<_> = (0..n).map(|_| executor.spawn(rt.yield_now())).collect();
             for task in tasks {
                 task.await?;
@@ -49,7 +49,7 @@ pub(super) fn parts() -> Vec<Part> {
             Ok(executor)
         }),
         Part::new("executor: gathered futures", 1_000, |rt, n| async move {
-            let executor = TaskExecutor::with_runtime(&rt);
+            let executor = TaskExecutor::new(&rt);
             executor.gather((0..n).map(|_| rt.yield_now())).values().await?;
             Ok(executor)
         }),
@@ -66,7 +66,7 @@ pub(super) fn parts() -> Vec<Part> {
             Ok(())
         }),
         Part::new("scope: resources", 100, |rt, n| async move {
-            let scope = ResourceScope::with_runtime(&rt);
+            let scope = ResourceScope::new(&rt);
             for at in 0..n {
                 let _resource = scope.defer(format!("file {at}"), async || ());
             }

@@ -2,14 +2,12 @@ use std::borrow::Borrow;
 use std::hash::{BuildHasher, Hash};
 use std::time::Duration;
 
-use mtaio_runtime::{DynRuntime, Runtime};
-
 use super::caller::Caller;
 use crate::cache::local::ttl_cache::TtlCache;
 use crate::macros::debug_shows;
 use crate::sync::KeyedState;
 
-impl<K: Hash + Eq + Clone, V, R: Runtime, S: BuildHasher> TtlCache<K, V, R, S> {
+impl<K: Hash + Eq + Clone, V, S: BuildHasher> TtlCache<K, V, S> {
     /// Returns a lease: the right to cache a value of `key`, unless `key` is changed first.
     ///
     /// Take one before you access the origin other than through [`get_or_load`](Self::get_or_load), for example to load
@@ -37,7 +35,7 @@ impl<K: Hash + Eq + Clone, V, R: Runtime, S: BuildHasher> TtlCache<K, V, R, S> {
     /// # Ok::<(), mtaio::ConfigError>(())
     /// # }).unwrap();
     /// ```
-    pub fn lease<Q>(&self, key: &Q) -> Lease<'_, K, V, R, S>
+    pub fn lease<Q>(&self, key: &Q) -> Lease<'_, K, V, S>
     where
         K: Borrow<Q>,
         Q: Hash + Eq + ToOwned<Owned = K> + ?Sized,
@@ -50,13 +48,13 @@ impl<K: Hash + Eq + Clone, V, R: Runtime, S: BuildHasher> TtlCache<K, V, R, S> {
 ///
 /// Dropping the lease releases it.
 #[must_use = "a lease has no effect until `fill`"]
-pub struct Lease<'a, K, V, R: Runtime = DynRuntime, S = KeyedState> {
-    cache: &'a TtlCache<K, V, R, S>,
+pub struct Lease<'a, K, V, S = KeyedState> {
+    cache: &'a TtlCache<K, V, S>,
     caller: Caller<K, V>,
     key: K,
 }
 
-impl<K: Hash + Eq + Clone, V, R: Runtime, S: BuildHasher> Lease<'_, K, V, R, S> {
+impl<K: Hash + Eq + Clone, V, S: BuildHasher> Lease<'_, K, V, S> {
     /// Inserts `value` with the default time to live, unless the key has changed. Returns whether it was inserted. If
     /// it was, the results of in-flight loads of the key are not cached.
     ///
@@ -75,7 +73,7 @@ impl<K: Hash + Eq + Clone, V, R: Runtime, S: BuildHasher> Lease<'_, K, V, R, S> 
     }
 }
 
-impl<K, V, R: Runtime, S> Lease<'_, K, V, R, S> {
+impl<K, V, S> Lease<'_, K, V, S> {
     /// Returns the key.
     pub const fn key(&self) -> &K {
         &self.key
@@ -87,4 +85,4 @@ impl<K, V, R: Runtime, S> Lease<'_, K, V, R, S> {
     }
 }
 
-debug_shows! { [K, V, R: Runtime, S] Lease['_, K, V, R, S] { is_valid: is_valid() } }
+debug_shows! { [K, V, S] Lease['_, K, V, S] { is_valid: is_valid() } }

@@ -70,7 +70,7 @@ fn fifo() {
 fn with_a_probation() {
     Sim::explore(Explore::new().seeds(seeds()), |rt| async move {
         let builder = TtlCache::<usize, u32>::builder(100).weigher(|_, value| value % 5 + 1);
-        let cache = builder.default_ttl(nanos(400)).build_with_runtime(&rt);
+        let cache = builder.default_ttl(nanos(400)).build(&rt);
         let cache = cache.unwrap();
         // The newest value of each key, and its expiry time.
         let mut newest = BTreeMap::new();
@@ -108,7 +108,7 @@ fn with_a_probation() {
 }
 
 struct Subject {
-    cache: TtlCache<u64, u64, Sim>,
+    cache: TtlCache<u64, u64>,
     model: Model,
     told: Told,
     kind: Kind,
@@ -150,7 +150,7 @@ impl Subject {
         if kind.is_weighed {
             builder = builder.weigher(|_, value| weight(*value) as u32);
         }
-        let cache = builder.build_with_runtime(rt).expect("valid settings");
+        let cache = builder.build(rt).expect("valid settings");
         let model = Model::new(eviction, kind.capacity, kind.idle, Arc::clone(&told));
         Self { cache, model, told, kind, next_value: 0 }
     }

@@ -32,14 +32,14 @@ impl Origin {
     }
 }
 
-fn cache<R: Runtime>(rt: &R) -> Cache<R> {
-    Arc::new(TtlCache::builder(100).build_with_runtime(rt).expect("valid capacity"))
+fn cache<R: Runtime>(rt: &R) -> Cache {
+    Arc::new(TtlCache::builder(100).build(rt).expect("valid capacity"))
 }
 
 /// Starts a call whose load returns the result of `end` when the gate is opened.
 async fn held<R: Runtime>(
     rt: &R,
-    cache: &Cache<R>,
+    cache: &Cache,
     keys: &'static [u32],
     end: impl Fn(Vec<u32>) -> Result<Vec<(u32, u32)>, &'static str> + Send + Sync + 'static,
 ) -> (Gate, Task<Loaded>) {
@@ -62,7 +62,7 @@ async fn held<R: Runtime>(
 /// Starts a call, and returns when it waits for the loads of others.
 async fn waiting<R: Runtime>(
     rt: &R,
-    cache: &Cache<R>,
+    cache: &Cache,
     keys: &'static [u32],
     origin: &Origin,
 ) -> Task<Loaded> {
@@ -115,7 +115,7 @@ async fn a_loader_may_return_missing_extra_and_unrelated_keys<R: Runtime>(rt: R)
 async fn absence_is_remembered_as_a_value<R: Runtime>(rt: R) {
     let cache = TtlCache::<u32, Option<u32>>::builder(100)
         .ttl_of(|_, value| value.is_none().then_some(ms(10)))
-        .build_with_runtime(&rt)
+        .build(&rt)
         .expect("valid settings");
     let load = async |keys: Vec<u32>| Ok::<_, &str>(keys.into_iter().map(|key| (key, None)));
     let values = cache.get_or_load_many(&[1, 2], load).await;
@@ -188,7 +188,7 @@ async fn callers_share_errors_and_absence<R: Runtime>(rt: R) {
 
 async fn an_expired_value_is_returned_on_error<R: Runtime>(rt: R) {
     let cache = TtlCache::<u32, u32>::builder(100).default_ttl(ms(5)).stale_on_error(LONG * 9);
-    let cache = cache.build_with_runtime(&rt).expect("valid settings");
+    let cache = cache.build(&rt).expect("valid settings");
     cache.insert_many([(1, 11), (2, 21)]);
     rt.sleep(ms(6)).await;
     let fails = async |_| Err::<Vec<_>, _>("down");

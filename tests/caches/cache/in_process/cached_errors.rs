@@ -21,12 +21,12 @@ fn builder() -> TtlCacheBuilder<u32, u32> {
     TtlCache::builder(100).error_ttl(ERROR_TTL)
 }
 
-fn build<R: Runtime>(rt: &R, builder: TtlCacheBuilder<u32, u32>) -> Cache<R> {
-    Arc::new(builder.build_with_runtime(rt).expect("valid settings"))
+fn build<R: Runtime>(rt: &R, builder: TtlCacheBuilder<u32, u32>) -> Cache {
+    Arc::new(builder.build(rt).expect("valid settings"))
 }
 
 /// Gets `key`, with a load that returns `result`.
-async fn get<R: Runtime>(cache: &Cache<R>, key: u32, result: Result<u32, u32>) -> Result<u32, u32> {
+async fn get(cache: &Cache, key: u32, result: Result<u32, u32>) -> Result<u32, u32> {
     cache.get_or_load(&key, || ready(result)).await.map_err(failure)
 }
 
@@ -280,7 +280,7 @@ mtaio_test::in_virtual_time!(
 );
 
 /// An error whose destructor uses the cache, and then panics.
-struct Awkward(Cache<Sim>, #[expect(dead_code, reason = "it is dropped")] (Held, Bomb));
+struct Awkward(Cache, #[expect(dead_code, reason = "it is dropped")] (Held, Bomb));
 
 impl Drop for Awkward {
     fn drop(&mut self) {
@@ -290,7 +290,7 @@ impl Drop for Awkward {
 
 #[test]
 fn errors_are_freed_outside_the_lock() {
-    type Free = fn(&Cache<Sim>);
+    type Free = fn(&Cache);
     let ways: [(Duration, Free); 5] = [
         (ERROR_TTL, |cache| cache.run_maintenance()),
         (ERROR_TTL, |cache| assert_eq!(mtaio_test::block_on(get(cache, 8, Ok(1))), Ok(1))),

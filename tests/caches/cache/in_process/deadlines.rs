@@ -28,7 +28,7 @@ fn spawn_with_deadline<R: Runtime, T: Send + 'static>(
 
 /// Spawns a caller that has started a load and has a deadline in 20 ms. The load takes `takes`, and would stop
 /// at an inherited deadline.
-async fn short_leader<R: Runtime>(rt: &R, cache: &Cache<R>, takes: Duration) -> Task<Loaded> {
+async fn short_leader<R: Runtime>(rt: &R, cache: &Cache, takes: Duration) -> Task<Loaded> {
     let begun = Gate::default();
     let leader = spawn_with_deadline(rt, ms(20), {
         let (rt, cache, begun) = (rt.clone(), Arc::clone(cache), begun.clone());
@@ -45,8 +45,7 @@ async fn short_leader<R: Runtime>(rt: &R, cache: &Cache<R>, takes: Duration) -> 
 }
 
 async fn the_next_waiter_loads_after_a_leaders_deadline<R: Runtime>(rt: R) {
-    let cache: Cache<R> =
-        Arc::new(TtlCache::builder(100).build_with_runtime(&rt).expect("valid capacity"));
+    let cache: Cache = Arc::new(TtlCache::builder(100).build(&rt).expect("valid capacity"));
     let begun = rt.now();
     let leader = short_leader(&rt, &cache, LONG).await;
     let waits = rt.spawn({
@@ -66,8 +65,7 @@ async fn the_next_waiter_loads_after_a_leaders_deadline<R: Runtime>(rt: R) {
 /// The first caller times out or is dropped. Its load continues for the caller that still has time.
 async fn a_load_is_continued_by_the_next_waiter<R: Runtime>(rt: R) {
     for is_dropped in [false, true] {
-        let cache: Cache<R> =
-            Arc::new(TtlCache::builder(100).build_with_runtime(&rt).expect("valid capacity"));
+        let cache: Cache = Arc::new(TtlCache::builder(100).build(&rt).expect("valid capacity"));
         let (begun, gate) = (Gate::default(), Gate::default());
         let limit = if is_dropped { LONG } else { ms(20) };
         let first = spawn_with_deadline(&rt, limit, {
@@ -109,8 +107,7 @@ async fn a_load_is_continued_by_the_next_waiter<R: Runtime>(rt: R) {
 }
 
 async fn a_load_that_finishes_in_time_serves_all_callers<R: Runtime>(rt: R) {
-    let cache: Cache<R> =
-        Arc::new(TtlCache::builder(100).build_with_runtime(&rt).expect("valid capacity"));
+    let cache: Cache = Arc::new(TtlCache::builder(100).build(&rt).expect("valid capacity"));
     // Timers of a real runtime may be late, but by less than the caller's deadline.
     let load = || async {
         assert_eq!(Deadline::current(), None, "a shared load should have no deadline");
@@ -128,11 +125,9 @@ async fn a_load_that_finishes_in_time_serves_all_callers<R: Runtime>(rt: R) {
 }
 
 async fn a_stale_value_is_returned_at_the_deadline<R: Runtime>(rt: R) {
-    let cache = TtlCache::<u32, u32>::builder(100)
-        .default_ttl(ms(1))
-        .stale_on_error(10 * LONG)
-        .build_with_runtime(&rt);
-    let cache: Cache<R> = Arc::new(cache.expect("valid settings"));
+    let cache =
+        TtlCache::<u32, u32>::builder(100).default_ttl(ms(1)).stale_on_error(10 * LONG).build(&rt);
+    let cache: Cache = Arc::new(cache.expect("valid settings"));
     cache.insert(7, 70);
     rt.sleep(ms(2)).await;
     let leader = short_leader(&rt, &cache, LONG).await;
@@ -152,8 +147,8 @@ async fn a_refresh_inherits_no_deadline<R: Runtime>(rt: R) {
     let cache = TtlCache::<u32, u32>::builder(100)
         .default_ttl(10 * LONG)
         .refresh_ahead(0.000_01)
-        .build_with_runtime(&rt);
-    let cache: Cache<R> = Arc::new(cache.expect("valid settings"));
+        .build(&rt);
+    let cache: Cache = Arc::new(cache.expect("valid settings"));
     cache.insert(7, 1);
     rt.sleep(ms(2)).await;
     let refreshed = spawn_with_deadline(&rt, ms(5), {
@@ -189,7 +184,7 @@ mtaio_test::in_virtual_time!(
 #[test]
 fn deadlines_and_drops_in_any_order() {
     survives(|rt| async move {
-        let cache: Cache<_> = Arc::new(TtlCache::builder(100).build_with_runtime(&rt).unwrap());
+        let cache: Cache = Arc::new(TtlCache::builder(100).build(&rt).unwrap());
         let census = Census::default();
         let callers: Vec<_> = (0..6)
             .map(|number| {
@@ -227,7 +222,7 @@ fn deadlines_and_drops_in_any_order() {
 #[test]
 fn a_load_outlives_its_callers_in_any_order() {
     survives(|rt| async move {
-        let cache: Cache<_> = Arc::new(TtlCache::builder(100).build_with_runtime(&rt).unwrap());
+        let cache: Cache = Arc::new(TtlCache::builder(100).build(&rt).unwrap());
         let census = Census::default();
         let callers: Vec<_> = (0..6)
             .map(|number| {

@@ -22,13 +22,13 @@ impl Event for Cleared {
     const NAME: &'static str = "cleared";
 }
 
-fn cache<R: Runtime>(rt: &R) -> Cache<R> {
-    let cache = Arc::new(TtlCache::builder(100).build_with_runtime(rt).expect("valid capacity"));
+fn cache<R: Runtime>(rt: &R) -> Cache {
+    let cache = Arc::new(TtlCache::builder(100).build(rt).expect("valid capacity"));
     cache.insert_many([(1, 10), (2, 20), (3, 30)]);
     cache
 }
 
-fn held<R: Runtime>(cache: &Cache<R>) -> Vec<u32> {
+fn held(cache: &Cache) -> Vec<u32> {
     let mut held: Vec<_> = cache.iter().map(|(key, _)| key).collect();
     held.sort_unstable();
     held
@@ -119,7 +119,7 @@ async fn a_load_that_overlaps_an_invalidation_is_not_cached<R: Runtime>(rt: R) {
 }
 
 async fn a_lease_is_void_after_any_change<R: Runtime>(rt: R) {
-    let changes: [fn(&Cache<R>); 8] = [
+    let changes: [fn(&Cache); 8] = [
         |cache| cache.insert(1, 11),
         |cache| assert_eq!(cache.remove(&1), Some(10)),
         |cache| assert!(cache.invalidate(&1)),

@@ -9,7 +9,7 @@ use mtaio::{Runtime, RuntimeExt};
 use mtaio_test::{Bomb, ms, on_every_runtime, watched};
 
 type Told = Arc<Mutex<Vec<(u32, u32, RemovalCause)>>>;
-type Cache<R> = TtlCache<u32, u32, R>;
+type Cache = TtlCache<u32, u32>;
 
 fn told(told: &Told) -> Vec<(u32, u32, RemovalCause)> {
     std::mem::take(&mut *told.lock().unwrap_or_else(PoisonError::into_inner))
@@ -26,7 +26,7 @@ async fn removals_are_reported_before_the_call_returns<R: Runtime>(rt: R) {
             let list = Arc::clone(&list);
             move |key, value, cause| push(&list, *key, *value, cause)
         })
-        .build_with_runtime(&rt)
+        .build(&rt)
         .expect("valid settings");
     cache.insert(1, 10);
     cache.insert(1, 11);
@@ -54,7 +54,7 @@ async fn evictions_by_a_load_or_a_lease_are_reported<R: Runtime>(rt: R) {
             let list = Arc::clone(&list);
             move |key, value, cause| push(&list, *key, *value, cause)
         })
-        .build_with_runtime(&rt)
+        .build(&rt)
         .expect("valid settings");
     cache.insert(1, 10);
     let loaded = cache.get_or_load(&2, async || Ok::<_, String>(20)).await;
@@ -73,7 +73,7 @@ async fn evictions_by_a_load_or_a_lease_are_reported<R: Runtime>(rt: R) {
 
 async fn a_listener_may_use_the_cache<R: Runtime>(rt: R) {
     let list = Told::default();
-    let own: Arc<OnceLock<Weak<Cache<R>>>> = Arc::default();
+    let own: Arc<OnceLock<Weak<Cache>>> = Arc::default();
     let cache = TtlCache::builder(100)
         .on_removed({
             let (list, own) = (Arc::clone(&list), Arc::clone(&own));
@@ -88,7 +88,7 @@ async fn a_listener_may_use_the_cache<R: Runtime>(rt: R) {
                 }
             }
         })
-        .build_with_runtime(&rt)
+        .build(&rt)
         .expect("valid settings");
     let cache = Arc::new(cache);
     own.set(Arc::downgrade(&cache)).expect("should be set only once");
@@ -101,8 +101,8 @@ async fn a_listener_may_use_the_cache<R: Runtime>(rt: R) {
 
 /// The listener finds no newer value when it is called for one that expired.
 async fn an_expired_value_is_reported_before_the_next_one_is_there<R: Runtime>(rt: R) {
-    type Insert<R> = fn(&Cache<R>);
-    let inserts: [Insert<R>; 3] = [
+    type Insert = fn(&Cache);
+    let inserts: [Insert; 3] = [
         |cache| cache.insert(1, 11),
         |cache| assert!(cache.lease(&1).fill(11)),
         |cache| assert_eq!(cache.get_or_insert_with(1, || 11), 11),
@@ -110,7 +110,7 @@ async fn an_expired_value_is_reported_before_the_next_one_is_there<R: Runtime>(r
     for insert in inserts {
         for stale in [0, 60] {
             let list = Told::default();
-            let own: Arc<OnceLock<Weak<Cache<R>>>> = Arc::default();
+            let own: Arc<OnceLock<Weak<Cache>>> = Arc::default();
             let cache = TtlCache::builder(100)
                 .stale_on_error(Duration::from_secs(stale))
                 .on_removed({
@@ -122,7 +122,7 @@ async fn an_expired_value_is_reported_before_the_next_one_is_there<R: Runtime>(r
                         assert_eq!(cache.get(key), None);
                     }
                 })
-                .build_with_runtime(&rt)
+                .build(&rt)
                 .expect("valid settings");
             let cache = Arc::new(cache);
             own.set(Arc::downgrade(&cache)).expect("should be set only once");
@@ -144,7 +144,7 @@ async fn an_expired_value_stays_if_the_next_one_is_not_inserted<R: Runtime>(rt: 
             let list = Arc::clone(&list);
             move |key, value, cause| push(&list, *key, *value, cause)
         })
-        .build_with_runtime(&rt)
+        .build(&rt)
         .expect("valid settings");
     cache.insert_with_ttl(1, 10, ms(1));
     rt.sleep(ms(2)).await;
@@ -157,9 +157,9 @@ async fn an_expired_value_stays_if_the_next_one_is_not_inserted<R: Runtime>(rt: 
 }
 
 async fn a_panic_of_the_listener_is_counted<R: Runtime>(rt: R) {
-    let cache: Cache<R> = TtlCache::builder(100)
+    let cache: Cache = TtlCache::builder(100)
         .on_removed(|key: &u32, _: &u32, _| assert!(*key != 1, "on purpose"))
-        .build_with_runtime(&rt)
+        .build(&rt)
         .expect("valid settings");
     cache.insert_many([(1, 1), (2, 2)]);
     assert_eq!(cache.remove(&1), Some(1));
@@ -168,8 +168,8 @@ async fn a_panic_of_the_listener_is_counted<R: Runtime>(rt: R) {
 }
 
 async fn a_panicking_destructor_affects_no_other_entry<R: Runtime>(rt: R) {
-    let cache: TtlCache<u32, Option<Bomb>, R> =
-        TtlCache::builder(1).build_with_runtime(&rt).expect("valid settings");
+    let cache: TtlCache<u32, Option<Bomb>> =
+        TtlCache::builder(1).build(&rt).expect("valid settings");
     cache.insert(1, Some(Bomb("in the cache")));
     cache.insert(2, None);
     assert_eq!((cache.len(), cache.contains(&2)), (1, true));

@@ -33,14 +33,14 @@ fn limited(limit: Duration) -> TtlCacheBuilder<u32, u32> {
 #[derive(Clone)]
 struct Service<R: Runtime> {
     rt: R,
-    cache: Cache<R>,
+    cache: Cache,
     origin: Origin,
     running: Census,
 }
 
 impl<R: Runtime> Service<R> {
     fn new(rt: &R, builder: TtlCacheBuilder<u32, u32>) -> Self {
-        let cache = Arc::new(builder.build_with_runtime(rt).expect("valid settings"));
+        let cache = Arc::new(builder.build(rt).expect("valid settings"));
         Self { rt: rt.clone(), cache, origin: Origin::default(), running: Census::default() }
     }
 
@@ -184,7 +184,7 @@ async fn a_reload_continues_after_a_soft_timeout_until_the_limit<R: Runtime>(rt:
 }
 
 async fn an_invalidation_keeps_an_abandoned_load_out<R: Runtime>(rt: R) {
-    let changes: [fn(&Cache<R>); 3] = [
+    let changes: [fn(&Cache); 3] = [
         |cache| assert_eq!(cache.remove(&7), None),
         |cache| cache.clear(),
         |cache| cache.invalidate_tag("1"),

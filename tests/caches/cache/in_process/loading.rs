@@ -11,10 +11,10 @@ use mtaio::cache::{LoadError, TtlCache, cached};
 use mtaio::{Ambient, Instant, Retryable, Runtime, RuntimeExt, Task};
 use mtaio_test::{Gate, eventually, ms, on_every_runtime};
 
-pub type Cache<R> = Arc<TtlCache<u32, u32, R>>;
+pub type Cache = Arc<TtlCache<u32, u32>>;
 
-fn cache<R: Runtime>(rt: &R) -> Cache<R> {
-    Arc::new(TtlCache::builder(100).build_with_runtime(rt).expect("valid capacity"))
+fn cache<R: Runtime>(rt: &R) -> Cache {
+    Arc::new(TtlCache::builder(100).build(rt).expect("valid capacity"))
 }
 
 /// Counts the loads. Each load returns its number.
@@ -34,7 +34,7 @@ impl Origin {
 /// Starts a load of key 7, which returns the result of `end` when the gate is opened.
 pub async fn held_load<R: Runtime, E: Send + Sync + 'static>(
     rt: &R,
-    cache: &Cache<R>,
+    cache: &Cache,
     end: impl FnOnce() -> Result<u32, E> + Send + 'static,
 ) -> (Gate, Task<Result<u32, LoadError<E>>>) {
     let (gate, begun) = (Gate::default(), Gate::default());
@@ -147,7 +147,7 @@ async fn a_panic_reaches_only_its_caller_and_another_caller_loads<R: Runtime>(rt
 }
 
 async fn a_change_overtakes_a_load<R: Runtime>(rt: R) {
-    let changes: [fn(&Cache<R>); 4] = [
+    let changes: [fn(&Cache); 4] = [
         |cache| assert_eq!(cache.remove(&7), None),
         |cache| assert!(!cache.invalidate(&7)),
         |cache| cache.clear(),
@@ -177,7 +177,7 @@ async fn a_change_overtakes_a_load<R: Runtime>(rt: R) {
 }
 
 async fn a_change_in_place_overtakes_a_refresh<R: Runtime>(rt: R) {
-    let changes: [fn(&Cache<R>); 2] = [
+    let changes: [fn(&Cache); 2] = [
         |cache| assert_eq!(cache.update(&7, |value| std::mem::replace(value, 70)), Some(1)),
         |cache| cache.retain(|key, _| *key != 7),
     ];
@@ -185,7 +185,7 @@ async fn a_change_in_place_overtakes_a_refresh<R: Runtime>(rt: R) {
         let cache = TtlCache::<u32, u32>::builder(100)
             .default_ttl(Duration::from_secs(100))
             .refresh_ahead(0.000_01)
-            .build_with_runtime(&rt)
+            .build(&rt)
             .expect("valid settings");
         let cache = Arc::new(cache);
         cache.insert(7, 1);
@@ -241,7 +241,7 @@ async fn a_value_is_refreshed_before_it_expires<R: Runtime>(rt: R) {
     let cache = TtlCache::<u32, u32>::builder(100)
         .default_ttl(Duration::from_secs(100))
         .refresh_ahead(0.000_2)
-        .build_with_runtime(&rt)
+        .build(&rt)
         .expect("valid settings");
     let (cache, origin) = (Arc::new(cache), Origin::default());
     let load = |origin: &Origin| {
@@ -261,7 +261,7 @@ async fn a_stale_value_is_returned_while_it_is_reloaded<R: Runtime>(rt: R) {
     let cache = TtlCache::<u32, u32>::builder(100)
         .default_ttl(ms(10))
         .stale_while_revalidate(Duration::from_secs(50))
-        .build_with_runtime(&rt)
+        .build(&rt)
         .expect("valid settings");
     let cache = Arc::new(cache);
     cache.insert(7, 1);
@@ -286,7 +286,7 @@ async fn a_stale_value_is_returned_on_error<R: Runtime>(rt: R) {
     let cache = TtlCache::<u32, u32>::builder(100)
         .default_ttl(ms(10))
         .stale_on_error(Duration::from_secs(50))
-        .build_with_runtime(&rt)
+        .build(&rt)
         .expect("valid settings");
     cache.insert(7, 1);
     rt.sleep(ms(10)).await;
@@ -303,7 +303,7 @@ async fn a_stale_value_is_returned_on_error<R: Runtime>(rt: R) {
 async fn absence_has_a_time_of_its_own<R: Runtime>(rt: R) {
     let planes = TtlCache::<u32, Option<u32>>::builder(100)
         .ttl_of(|_, plane| plane.is_none().then_some(ms(10)))
-        .build_with_runtime(&rt)
+        .build(&rt)
         .expect("valid settings");
     let unknown = || async { Ok::<_, Infallible>(None) };
     assert_eq!(planes.get_or_load(&7, unknown).await.expect("the load should succeed"), None);
@@ -314,10 +314,8 @@ async fn absence_has_a_time_of_its_own<R: Runtime>(rt: R) {
 }
 
 async fn a_cached_function_is_called_once_per_argument<R: Runtime>(rt: R) {
-    let (lengths, origin) = (
-        Arc::new(TtlCache::builder(100).build_with_runtime(&rt).expect("valid settings")),
-        Origin::default(),
-    );
+    let (lengths, origin) =
+        (Arc::new(TtlCache::builder(100).build(&rt).expect("valid settings")), Origin::default());
     let calls = origin.clone();
     let length = cached(
         &lengths,
@@ -347,7 +345,7 @@ async fn a_loader_may_use_the_cache<R: Runtime>(rt: R) {
 async fn maintenance_frees_expired_entries<R: Runtime>(rt: R) {
     let cache = TtlCache::<u32, u32>::builder(2_000)
         .default_ttl(ms(500))
-        .build_with_runtime(&rt)
+        .build(&rt)
         .expect("valid settings");
     let cache = Arc::new(cache);
     cache.insert_many((0..1_000).map(|key| (key, key)));

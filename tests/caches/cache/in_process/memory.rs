@@ -44,7 +44,7 @@ fn memory_shrinks_after_most_entries_are_removed() {
     for eviction in ORDERS {
         let cache = Sim::run(0, |rt| async move {
             let cache = TtlCache::<u64, u64>::builder(20_000).eviction(eviction);
-            cache.time_to_idle(Duration::from_secs(9)).build_with_runtime(&rt)
+            cache.time_to_idle(Duration::from_secs(9)).build(&rt)
         });
         let cache = cache.unwrap();
         let peak = grown(|| {
@@ -70,10 +70,7 @@ fn memory_shrinks_after_most_entries_are_removed() {
 fn a_fluctuating_load_rarely_reallocates() {
     for eviction in ORDERS {
         let cache = Sim::run(0, |rt| async move {
-            TtlCache::<u64, u64>::builder(4_096)
-                .shards(1)
-                .eviction(eviction)
-                .build_with_runtime(&rt)
+            TtlCache::<u64, u64>::builder(4_096).shards(1).eviction(eviction).build(&rt)
         });
         let cache = cache.unwrap();
         cache.insert_many((0..4_096).map(|key| (key, key)));
@@ -97,7 +94,7 @@ fn a_fluctuating_load_rarely_reallocates() {
 fn churn_does_not_make_it_grow() {
     let cache = Sim::run(0, |rt| async move {
         let cache = TtlCache::<u64, u64>::builder(10_000).shards(1).eviction(Eviction::Fifo);
-        cache.build_with_runtime(&rt).unwrap()
+        cache.build(&rt).unwrap()
     });
     let size = grown(|| cache.insert_many((0..10_000).map(|key| (key, key))));
     let more = grown(|| cache.insert_many((10_000..80_000).map(|key| (key, key))));
@@ -134,8 +131,7 @@ fn adaptive_eviction_uses_little_memory() {
 /// All loads and leases but the last few have ended.
 #[test]
 fn memory_shrinks_after_most_loads_have_finished() {
-    let cache =
-        Sim::run(0, |rt| async move { TtlCache::<u64, u64>::builder(100).build_with_runtime(&rt) });
+    let cache = Sim::run(0, |rt| async move { TtlCache::<u64, u64>::builder(100).build(&rt) });
     let cache = cache.unwrap();
     type Load<'a> = Pin<Box<dyn Future<Output = ()> + 'a>>;
     let load = |key: u64| -> Load<'_> {

@@ -16,8 +16,8 @@ const SECOND: Duration = Duration::from_secs(1);
 async fn cache<R: Runtime>(
     rt: &R,
     stale: fn(TtlCacheBuilder<u32, u32>) -> TtlCacheBuilder<u32, u32>,
-) -> Cache<R> {
-    let cache = stale(TtlCache::builder(100)).build_with_runtime(rt).expect("valid settings");
+) -> Cache {
+    let cache = stale(TtlCache::builder(100)).build(rt).expect("valid settings");
     cache.insert_with_ttl(7, 70, ms(1));
     rt.sleep(ms(2)).await;
     Arc::new(cache)

@@ -14,11 +14,11 @@ use crate::cache::in_process::loading::{Cache, Origin};
 /// Creates a cache on a runtime that ends, and uses it on another one.
 fn outlives_its_runtime<H: Host>(name: &'static str) {
     watched(name, || {
-        let cache: Cache<H::Rt> = H::run(|rt| async move {
+        let cache: Cache = H::run(|rt| async move {
             let cache = TtlCache::builder(100)
                 .default_ttl(Duration::from_secs(1_000))
                 .refresh_ahead(0.000_005)
-                .build_with_runtime(&rt);
+                .build(&rt);
             Arc::new(cache.expect("valid settings"))
         });
         cache.insert(7, 0);

@@ -38,7 +38,7 @@ async fn nothing_is_lost_when_settings_change<R: Runtime>(rt: R) {
     let builder = any_settings(&rt).builder::<u64, u64>().on_removed(move |_, _, cause| {
         told.lock().unwrap_or_else(PoisonError::into_inner).insert(format!("{cause:?}"));
     });
-    let cache = Arc::new(builder.build_with_runtime(&rt).expect("valid settings"));
+    let cache = Arc::new(builder.build(&rt).expect("valid settings"));
     let gate = Gate::default();
     let callers: Vec<_> = (0..4)
         .map(|caller| {

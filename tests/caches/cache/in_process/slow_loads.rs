@@ -13,7 +13,7 @@ use mtaio_test::{Census, Gate, eventually, ms, on_every_runtime};
 use super::loading::{Cache, Origin, held_load};
 
 /// Leaks the future of a caller that has started to load `key`, or to wait.
-async fn forget<R: Runtime>(cache: &Cache<R>, key: u32) {
+async fn forget(cache: &Cache, key: u32) {
     let cache = Arc::clone(cache);
     let mut caller =
         Box::pin(async move { cache.get_or_load(&key, pending::<Result<u32, Infallible>>).await });
@@ -25,8 +25,8 @@ async fn forget<R: Runtime>(cache: &Cache<R>, key: u32) {
     std::mem::forget(caller);
 }
 
-fn patient<R: Runtime>(rt: &R, patience: impl Into<Option<Duration>>) -> Cache<R> {
-    let cache = TtlCache::builder(100).load_patience(patience).build_with_runtime(rt);
+fn patient<R: Runtime>(rt: &R, patience: impl Into<Option<Duration>>) -> Cache {
+    let cache = TtlCache::builder(100).load_patience(patience).build(rt);
     Arc::new(cache.expect("valid settings"))
 }
 
@@ -231,8 +231,8 @@ async fn a_slow_load_is_cached_although_a_second_one_failed<R: Runtime>(rt: R) {
 }
 
 async fn a_change_keeps_a_slow_load_out_after_a_second_one_failed<R: Runtime>(rt: R) {
-    type Change<R> = fn(&Cache<R>);
-    let changes: [(Change<R>, _); 6] = [
+    type Change = fn(&Cache);
+    let changes: [(Change, _); 6] = [
         (|cache| assert_eq!(cache.remove(&7), None), None),
         (|cache| cache.clear(), None),
         (|cache| cache.retain(|_, _| false), None),
@@ -258,7 +258,7 @@ async fn only_its_own_tag_keeps_a_slow_load_out<R: Runtime>(rt: R) {
     for (tag, expected) in [("1", None), ("2", Some(1))] {
         let builder = TtlCache::<u32, u32>::builder(100).load_patience(ms(20));
         let builder = builder.tags_of(|_, value| [value.to_string()]);
-        let cache = Arc::new(builder.build_with_runtime(&rt).expect("valid settings"));
+        let cache = Arc::new(builder.build(&rt).expect("valid settings"));
         let (gate, slow) = held_load(&rt, &cache, || Ok::<_, &str>(1)).await;
         assert!(cache.get_or_load(&7, || async { Err("busy") }).await.is_err());
 

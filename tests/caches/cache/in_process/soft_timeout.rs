@@ -11,12 +11,12 @@ use mtaio_test::{Gate, LONG, eventually, ms, on_every_runtime};
 use crate::cache::in_process::loading::Cache;
 
 /// A cache with an expired value 1 of key 7. Its callers wait for 20 ms.
-async fn cache<R: Runtime>(rt: &R) -> Cache<R> {
+async fn cache<R: Runtime>(rt: &R) -> Cache {
     let cache = TtlCache::<u32, u32>::builder(100)
         .default_ttl(Duration::from_secs(1_000))
         .stale_on_error(Duration::from_secs(1_000))
         .soft_timeout(ms(20))
-        .build_with_runtime(rt);
+        .build(rt);
     let cache = Arc::new(cache.expect("valid settings"));
     cache.insert_with_ttl(7, 1, ms(1));
     rt.sleep(ms(2)).await;
@@ -120,7 +120,7 @@ async fn a_stale_value_is_counted_even_without_waiters<R: Runtime>(rt: R) {
     let cache = TtlCache::<u32, u32>::builder(100)
         .default_ttl(ms(1))
         .stale_while_revalidate(LONG * 9)
-        .build_with_runtime(&rt);
+        .build(&rt);
     let cache = Arc::new(cache.expect("valid settings"));
     cache.insert(7, 1);
     rt.sleep(ms(2)).await;

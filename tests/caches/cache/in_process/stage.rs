@@ -11,10 +11,10 @@ use mtaio::time::Deadline;
 use mtaio::{Ambient, Runtime, RuntimeExt};
 use mtaio_test::{LONG, eventually, in_virtual_time, ms, on_every_runtime};
 
-type Cache<R> = Arc<TtlCache<String, u32, R>>;
+type Cache = Arc<TtlCache<String, u32>>;
 
-fn cache<R: Runtime>(rt: &R) -> Cache<R> {
-    Arc::new(TtlCache::builder(100).build_with_runtime(rt).expect("valid capacity"))
+fn cache<R: Runtime>(rt: &R) -> Cache {
+    Arc::new(TtlCache::builder(100).build(rt).expect("valid capacity"))
 }
 
 /// Counts the calls.
@@ -34,7 +34,7 @@ impl Calls {
 async fn a_cached_result_skips_the_call<R: Runtime>(rt: R) {
     let (cache, calls) = (cache(&rt), Calls::default());
     let retry = Retry::constant(ms(1)).max_attempts(3).any_error().build().expect("valid settings");
-    let policy = Policy::with_runtime(&rt)
+    let policy = Policy::builder(&rt)
         .deadline(Duration::from_secs(60))
         .cache(&cache)
         .retry(retry)
@@ -55,7 +55,7 @@ async fn a_cached_result_skips_the_call<R: Runtime>(rt: R) {
 
 async fn an_error_reaches_all_waiters_and_is_not_cached<R: Runtime>(rt: R) {
     let (cache, calls) = (cache(&rt), Calls::default());
-    let policy = Policy::with_runtime(&rt).cache(&cache).build().expect("valid settings");
+    let policy = Policy::builder(&rt).cache(&cache).build().expect("valid settings");
     let run = || {
         let (rt, calls) = (rt.clone(), calls.clone());
         policy.run_for("a", async move |_: Attempt| {
@@ -71,7 +71,7 @@ async fn an_error_reaches_all_waiters_and_is_not_cached<R: Runtime>(rt: R) {
 
 async fn outer_stages_run_for_each_caller<R: Runtime>(rt: R) {
     let cache = cache(&rt);
-    let policy = Policy::with_runtime(&rt)
+    let policy = Policy::builder(&rt)
         .fallback(Fallback::value(0))
         .deadline(ms(20))
         .cache(&cache)
@@ -89,7 +89,7 @@ async fn outer_stages_run_for_each_caller<R: Runtime>(rt: R) {
 
 async fn a_waiter_times_out_at_its_deadline<R: Runtime>(rt: R) {
     let (cache, calls) = (cache(&rt), Calls::default());
-    let policy = Policy::with_runtime(&rt).cache(&cache).build().expect("valid settings");
+    let policy = Policy::builder(&rt).cache(&cache).build().expect("valid settings");
     let hangs = rt.spawn({
         let (policy, calls) = (policy.clone(), calls.clone());
         async move {
@@ -115,7 +115,7 @@ async fn a_waiter_times_out_at_its_deadline<R: Runtime>(rt: R) {
 async fn an_outer_deadline_applies_only_to_its_caller<R: Runtime>(rt: R) {
     let (cache, calls) = (cache(&rt), Calls::default());
     let retry = Retry::constant(ms(1)).max_attempts(3).any_error().build().expect("valid settings");
-    let policy = Policy::with_runtime(&rt).cache(&cache).retry(retry).timeout(60 * LONG);
+    let policy = Policy::builder(&rt).cache(&cache).retry(retry).timeout(60 * LONG);
     let policy = policy.build().expect("valid settings");
     let run = || {
         let (policy, calls) = (policy.clone(), calls.clone());
@@ -136,7 +136,7 @@ async fn an_outer_deadline_applies_only_to_its_caller<R: Runtime>(rt: R) {
 
 async fn invalid_stage_orders_are_rejected<R: Runtime>(rt: R) {
     let cache = cache(&rt);
-    let builder = || Policy::with_runtime(&rt);
+    let builder = || Policy::builder(&rt);
     let breaker = CircuitBreaker::builder(&rt).build().expect("valid settings");
     let hedge = Hedge::after(ms(5)).expect("valid settings");
     let refused = [

@@ -20,13 +20,13 @@ fn tags(value: u32) -> Vec<String> {
     if value.is_multiple_of(2) { vec![digit] } else { vec![digit, "odd".into()] }
 }
 
-fn cache<R: Runtime>(rt: &R) -> Cache<R> {
+fn cache<R: Runtime>(rt: &R) -> Cache {
     let cache = TtlCache::<u32, u32>::builder(1_000).shards(4);
-    let cache = cache.tags_of(|_, value| tags(*value)).build_with_runtime(rt);
+    let cache = cache.tags_of(|_, value| tags(*value)).build(rt);
     Arc::new(cache.expect("valid settings"))
 }
 
-fn held<R: Runtime>(cache: &Cache<R>) -> Vec<u32> {
+fn held(cache: &Cache) -> Vec<u32> {
     let mut held: Vec<_> = cache.iter().map(|(key, _)| key).collect();
     held.sort_unstable();
     held

@@ -72,7 +72,7 @@ fn a_shard_may_be_locked_for_long() {
 fn no_partial_change_is_visible() {
     watched("no_partial_change_is_visible", || {
         let cache = TtlCache::<u64, [u64; 2]>::builder(64).shards(2).eviction(Eviction::Lru);
-        let cache = cache.build_with_runtime(&Smol::global()).unwrap();
+        let cache = cache.build(&Smol::global()).unwrap();
         cache.insert_many((0..4).map(|key| (key, [0; 2])));
         thread::scope(|scope| {
             for thread in 0..THREADS {
@@ -137,7 +137,7 @@ fn torture(eviction: Eviction) {
                 told.fetch_add(1, Ordering::Relaxed);
             }
         })
-        .build_with_runtime(&Smol::global())
+        .build(&Smol::global())
         .expect("valid settings");
     let gets = AtomicU64::new(0);
     thread::scope(|scope| {
@@ -204,7 +204,7 @@ fn listeners_and_loaders_that_use_the_cache_do_not_deadlock() {
         let cache = TtlCache::<u64, u64>::builder(64)
             .shards(8)
             .on_removed({
-                let own: Arc<std::sync::OnceLock<std::sync::Weak<TtlCache<u64, u64, Smol>>>> =
+                let own: Arc<std::sync::OnceLock<std::sync::Weak<TtlCache<u64, u64>>>> =
                     Arc::clone(&own);
                 move |key, value, _| {
                     let Some(cache) = own.get().and_then(std::sync::Weak::upgrade) else { return };
@@ -215,7 +215,7 @@ fn listeners_and_loaders_that_use_the_cache_do_not_deadlock() {
                     }
                 }
             })
-            .build_with_runtime(&Smol::global())
+            .build(&Smol::global())
             .unwrap();
         let cache = Arc::new(cache);
         assert!(own.set(Arc::downgrade(&cache)).is_ok());
@@ -247,8 +247,7 @@ fn listeners_and_loaders_that_use_the_cache_do_not_deadlock() {
 fn ten_thousand_callers_load_once() {
     watched("ten_thousand_callers_load_once", || {
         let host = |rt: Smol| async move {
-            let cache =
-                Arc::new(TtlCache::<u64, u64>::builder(10).build_with_runtime(&rt).unwrap());
+            let cache = Arc::new(TtlCache::<u64, u64>::builder(10).build(&rt).unwrap());
             let loads = Arc::new(AtomicU64::new(0));
             let callers: Vec<_> = (0..10_000)
                 .map(|_| {

@@ -25,7 +25,7 @@ async fn ends<R: Runtime, F: Future>(rt: &R, mut operation: impl FnMut() -> F) {
 }
 
 async fn a_cache_in_the_process<R: Runtime>(rt: R) {
-    let cache = TtlCache::<u32, u32>::builder(100).refresh_ahead(0.9).build_with_runtime(&rt);
+    let cache = TtlCache::<u32, u32>::builder(100).refresh_ahead(0.9).build(&rt);
     let cache = Arc::new(cache.expect("valid settings"));
     cache.insert_with_ttl(7, 70, Duration::from_secs(1_000));
     let load = || async { Ok::<_, Infallible>(1) };
@@ -33,15 +33,15 @@ async fn a_cache_in_the_process<R: Runtime>(rt: R) {
     ends(&rt, || cache.get_or_refresh(&7, load)).await;
     let function = cached(&cache, |key: &u32| *key, async |key: u32| Ok::<_, Infallible>(key));
     ends(&rt, || function.call(7)).await;
-    let policy = Policy::with_runtime(&rt).cache(&cache).build().expect("valid settings");
+    let policy = Policy::builder(&rt).cache(&cache).build().expect("valid settings");
     ends(&rt, || policy.run_for(&7, async |_| Ok::<_, String>(1))).await;
 }
 
 async fn a_shared_cache<R: Runtime>(rt: R) {
-    let node = MemoryNode::with_runtime(&rt, 1 << 20).expect("valid settings");
+    let node = MemoryNode::new(&rt, 1 << 20).expect("valid settings");
     ends(&rt, || node.get(b"key")).await;
     let remote = DistributedCache::<u32, u32>::builder().namespace("mtaio").node("ada", node);
-    let remote = remote.build_with_runtime(&rt).expect("valid settings");
+    let remote = remote.build(&rt).expect("valid settings");
     ends(&rt, || remote.insert(&7, &70)).await;
     ends(&rt, || remote.get(&7)).await;
     ends(&rt, || remote.settled()).await;

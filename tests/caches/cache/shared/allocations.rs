@@ -14,7 +14,7 @@ use crate::cache::shared::{over, three};
 fn a_near_hit_allocates_nothing() {
     Sim::run(0, |rt| async move {
         let nodes = three(&rt, ms(0));
-        let remote = over(&nodes, 1).build_with_runtime(&rt).unwrap();
+        let remote = over(&nodes, 1).build(&rt).unwrap();
         let told = nodes[0].node().client().invalidations(10).unwrap();
         let cache = LayeredCache::builder(&remote).invalidations(told).build();
         let cache = cache.unwrap();

@@ -22,7 +22,7 @@ mtaio_test::in_virtual_time!(
 
 async fn values_are_put_in_and_taken_out<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(1));
-    let cache = over(&nodes, 2).build_with_runtime(&rt).expect("valid settings");
+    let cache = over(&nodes, 2).build(&rt).expect("valid settings");
     let numbers = [10, 20, 30];
     cache.insert_many([1, 2, 3].iter().zip(&numbers)).await.expect("`insert_many` should succeed");
     let read = cache.get_many(&[3, 9, 1, 3]).await.expect("`get_many` should succeed");
@@ -52,11 +52,11 @@ async fn values_are_put_in_and_taken_out<R: Runtime>(rt: R) {
 }
 
 async fn services_and_releases_share_nodes<R: Runtime>(rt: R) {
-    let node = MemoryNode::with_runtime(&rt, 1 << 20).expect("valid settings");
+    let node = MemoryNode::new(&rt, 1 << 20).expect("valid settings");
     let cache = |namespace: &str, schema| {
         let cache = DistributedCache::<String, u32>::builder().node("ada", node.clone());
         let cache = cache.namespace(namespace).schema(schema).default_ttl(None);
-        cache.build_with_runtime(&rt).expect("valid settings")
+        cache.build(&rt).expect("valid settings")
     };
     let caches = [cache("people", 1), cache("people", 2), cache("planes", 1), cache("people1", 1)];
     let key = "v1:ada".to_owned();
@@ -76,7 +76,7 @@ async fn services_and_releases_share_nodes<R: Runtime>(rt: R) {
 
 async fn a_removal_is_remembered<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(0));
-    let cache = over(&nodes, 3).build_with_runtime(&rt).expect("valid settings");
+    let cache = over(&nodes, 3).build(&rt).expect("valid settings");
     cache.insert(&1, &10).await.expect("`insert` should succeed");
     cache.settled().await;
     for away in 0..3 {
@@ -113,7 +113,7 @@ async fn a_removal_is_remembered<R: Runtime>(rt: R) {
 
 async fn a_node_that_lost_everything_is_repaired<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(0));
-    let cache = over(&nodes, 3).build_with_runtime(&rt).expect("valid settings");
+    let cache = over(&nodes, 3).build(&rt).expect("valid settings");
     let ttl = Duration::from_secs(100);
     for key in 0..20 {
         cache.insert_with_ttl(&key, &7, ttl).await.expect("`insert_with_ttl` should succeed");

@@ -32,7 +32,7 @@ in_virtual_time!(
 async fn many_keys_wait_for_their_turn<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(2));
     let remote = over(&nodes, 1).node_calls(10).node_timeout(ms(5_000));
-    let remote = remote.build_with_runtime(&rt).expect("valid settings");
+    let remote = remote.build(&rt).expect("valid settings");
     let cache = LayeredCache::builder(&remote)
         .local_ttl(Duration::from_secs(60))
         .build()
@@ -48,14 +48,14 @@ async fn many_keys_wait_for_their_turn<R: Runtime>(rt: R) {
     assert!(stats.iter().all(|node| node.calls.turned_away == 0), "{stats:?}");
 }
 
-fn calls<R: Runtime>(nodes: &[Node<R>]) -> Vec<u64> {
+fn calls(nodes: &[Node]) -> Vec<u64> {
     nodes.iter().map(|node| node.stats().calls).collect()
 }
 
 async fn many_keys_take_one_request_per_node<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(2));
     // More than the keys of each node, and fewer than all keys.
-    let remote = over(&nodes, 1).node_calls(60).build_with_runtime(&rt).expect("valid settings");
+    let remote = over(&nodes, 1).node_calls(60).build(&rt).expect("valid settings");
     let cache = LayeredCache::builder(&remote)
         .local_ttl(Duration::from_secs(60))
         .build()
@@ -99,10 +99,10 @@ async fn many_keys_take_one_request_per_node<R: Runtime>(rt: R) {
 
 /// A value that no node accepts is still returned, and the others are stored.
 async fn one_rejected_value_does_not_affect_the_others<R: Runtime>(rt: R) {
-    let node = MemoryNode::with_runtime(&rt, 1_000).expect("valid size");
+    let node = MemoryNode::new(&rt, 1_000).expect("valid size");
     let remote =
         DistributedCache::<u32, String>::builder().namespace("mtaio").node("ada", node.clone());
-    let remote = remote.max_value_size(2_000).build_with_runtime(&rt).expect("valid settings");
+    let remote = remote.max_value_size(2_000).build(&rt).expect("valid settings");
     let cache = LayeredCache::builder(&remote)
         .local_ttl(Duration::from_secs(60))
         .build()
@@ -118,7 +118,7 @@ async fn one_rejected_value_does_not_affect_the_others<R: Runtime>(rt: R) {
 /// Callers with overlapping keys load each key from the origin once.
 async fn loads_in_flight_are_joined<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(1));
-    let remote = over(&nodes, 1).build_with_runtime(&rt).expect("valid settings");
+    let remote = over(&nodes, 1).build(&rt).expect("valid settings");
     let cache = LayeredCache::builder(&remote)
         .local_ttl(Duration::from_secs(60))
         .build()
@@ -146,7 +146,7 @@ async fn loads_in_flight_are_joined<R: Runtime>(rt: R) {
 /// It implements only the required node methods, and fails for one key.
 struct Simple<R: Runtime> {
     rt: R,
-    node: MemoryNode<R>,
+    node: MemoryNode,
     running: AtomicU64,
     most: AtomicU64,
 }
@@ -191,12 +191,12 @@ impl<R: Runtime> CacheNode for Simple<R> {
 
 /// And one failed write doesn't affect the others.
 async fn a_node_without_write_many_gets_a_bounded_number_of_calls<R: Runtime>(rt: R) {
-    let node = MemoryNode::with_runtime(&rt, 1 << 20).expect("valid size");
+    let node = MemoryNode::new(&rt, 1 << 20).expect("valid size");
     let (running, most) = (AtomicU64::new(0), AtomicU64::new(0));
     let node = Arc::new(Simple { rt: rt.clone(), node, running, most });
     let shared =
         DistributedCache::<u32, u64>::builder().namespace("mtaio").node("ada", Arc::clone(&node));
-    let shared = shared.node_calls(8).node_timeout(ms(5_000)).build_with_runtime(&rt);
+    let shared = shared.node_calls(8).node_timeout(ms(5_000)).build(&rt);
     let cache = LayeredCache::builder(&shared.expect("valid settings"))
         .local_ttl(Duration::from_secs(60))
         .build();
@@ -213,7 +213,7 @@ async fn a_node_without_write_many_gets_a_bounded_number_of_calls<R: Runtime>(rt
 
 async fn without_nodes_the_origin_is_asked_once<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(0));
-    let remote = over(&nodes, 1).build_with_runtime(&rt).expect("valid settings");
+    let remote = over(&nodes, 1).build(&rt).expect("valid settings");
     let cache = LayeredCache::builder(&remote)
         .local_ttl(Duration::from_secs(60))
         .build()
@@ -234,7 +234,7 @@ async fn without_nodes_the_origin_is_asked_once<R: Runtime>(rt: R) {
 async fn more_keys_than_calls_take_several_writes<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(2));
     let remote = over(&nodes[..1], 1).node_calls(10).node_timeout(ms(5_000));
-    let remote = remote.build_with_runtime(&rt).expect("valid settings");
+    let remote = remote.build(&rt).expect("valid settings");
     let cache = LayeredCache::builder(&remote)
         .local_ttl(Duration::from_secs(60))
         .build()
@@ -269,7 +269,7 @@ fn a_slow_node_brings_no_removed_value_back() {
             let faults = NodeFaults::new().latency(ms(50), ms(50));
             nodes[slow].set_faults(faults).unwrap();
             let remote = over(&nodes, 3).node_calls(2).node_timeout(ms(1_000));
-            let remote = remote.keep_removals(ms(5_000)).build_with_runtime(&rt);
+            let remote = remote.keep_removals(ms(5_000)).build(&rt);
             let remote = remote.unwrap();
             let keys: Vec<u32> = (0..6).collect();
             remote

@@ -8,12 +8,12 @@ use mtaio::{Runtime, RuntimeExt};
 use mtaio_test::{Gate, in_virtual_time};
 
 /// A node that stores a value when the first gate opens, and replies when the second one does.
-struct Gated<R: Runtime> {
-    node: MemoryNode<R>,
+struct Gated {
+    node: MemoryNode,
     gates: Arc<[Gate; 3]>,
 }
 
-impl<R: Runtime> CacheNode for Gated<R> {
+impl CacheNode for Gated {
     mtaio_test::non_atomic_insert_if!();
 
     fn get<'a>(&'a self, key: &'a [u8]) -> NodeFuture<'a, Option<Vec<u8>>> {
@@ -52,16 +52,16 @@ in_virtual_time!(seeds = 10; a_value_read_during_a_cancelled_write_is_not_truste
 
 async fn a_value_read_during_a_cancelled_write_is_not_trusted<R: Runtime>(rt: R) {
     for is_removal in [false, true] {
-        let node = MemoryNode::with_runtime(&rt, 1 << 20).expect("valid settings");
+        let node = MemoryNode::new(&rt, 1 << 20).expect("valid settings");
         let shared =
             DistributedCache::<u32, u64>::builder().namespace("mtaio").node("ada", node.clone());
-        let shared = shared.build_with_runtime(&rt).expect("valid settings");
+        let shared = shared.build(&rt).expect("valid settings");
         shared.insert(&1, &1).await.expect("`insert` should succeed");
 
         let gates = Arc::<[Gate; 3]>::default();
         let gated = Gated { node, gates: Arc::clone(&gates) };
         let shared = DistributedCache::<u32, u64>::builder().namespace("mtaio").node("ada", gated);
-        let shared = shared.build_with_runtime(&rt).expect("valid settings");
+        let shared = shared.build(&rt).expect("valid settings");
         let cache = LayeredCache::builder(&shared)
             .local_ttl(Duration::from_secs(60))
             .build()

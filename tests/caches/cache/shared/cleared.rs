@@ -9,14 +9,14 @@ use mtaio_test::{Gate, ms, on_every_runtime};
 
 use crate::cache::shared::{below, over, three};
 
-type Cache<R> = LayeredCache<u32, u64, R>;
+type Cache = LayeredCache<u32, u64>;
 
 /// Two processes over one node, without invalidations.
-fn two<R: Runtime>(rt: &R, node: &MemoryNode<R>) -> [Cache<R>; 2] {
+fn two<R: Runtime>(rt: &R, node: &MemoryNode) -> [Cache; 2] {
     [(); 2].map(|()| {
         let remote =
             DistributedCache::<u32, u64>::builder().namespace("mtaio").node("ada", node.client());
-        let remote = remote.build_with_runtime(rt).expect("valid settings");
+        let remote = remote.build(rt).expect("valid settings");
         LayeredCache::builder(&remote)
             .local_ttl(Duration::from_secs(60))
             .build()
@@ -26,7 +26,7 @@ fn two<R: Runtime>(rt: &R, node: &MemoryNode<R>) -> [Cache<R>; 2] {
 
 async fn a_load_leaves_nothing_behind<R: Runtime>(rt: R) {
     for clearing in 0..2 {
-        let node = MemoryNode::with_runtime(&rt, 1 << 20).expect("valid size");
+        let node = MemoryNode::new(&rt, 1 << 20).expect("valid size");
         let caches = two(&rt, &node);
         let (begun, gate) = (Gate::default(), Gate::default());
         let loads = rt.spawn({
@@ -64,7 +64,7 @@ on_every_runtime!(seeds = 10; a_load_leaves_nothing_behind, a_repair_does_not_re
 /// A read finds a lagging node, and repairs it while the cache is being cleared.
 async fn a_repair_does_not_restore_cleared_values<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(2));
-    let cache = over(&nodes, 3).build_with_runtime(&rt).expect("valid settings");
+    let cache = over(&nodes, 3).build(&rt).expect("valid settings");
     for key in 0..5 {
         cache.insert(&key, &7).await.expect("`insert` should succeed");
         cache.settled().await;
@@ -87,7 +87,7 @@ async fn a_repair_does_not_restore_cleared_values<R: Runtime>(rt: R) {
 fn a_read_during_a_clear_restores_nothing() {
     Sim::run(0, |rt| async move {
         let nodes = three(&rt, ms(0));
-        let cache = over(&nodes[..2], 2).build_with_runtime(&rt).unwrap();
+        let cache = over(&nodes[..2], 2).build(&rt).unwrap();
         cache.insert(&1, &7).await.unwrap();
         // It writes the marker after 10 ms, and is cleared after 30 ms.
         nodes[1].set_faults(NodeFaults::new().latency(ms(20), ms(20))).unwrap();

@@ -15,8 +15,8 @@ use mtaio_test::{FAULTS, WORKER, block_on, ms, survives};
 use crate::cache::shared::below;
 use crate::cache::shared::scripted::Connection;
 
-type Remote = DistributedCache<u32, u64, Sim>;
-type Layered = LayeredCache<u32, u64, Sim>;
+type Remote = DistributedCache<u32, u64>;
+type Layered = LayeredCache<u32, u64>;
 
 const KEYS: u32 = 2;
 
@@ -35,7 +35,7 @@ fn remote(rt: &Sim, node: impl CacheNode) -> Remote {
         .namespace("mtaio")
         .node("ada", node)
         .node_breaker(never());
-    remote.build_with_runtime(rt).expect("valid settings")
+    remote.build(rt).expect("valid settings")
 }
 
 /// A process with its connection and its cache.
@@ -45,7 +45,7 @@ struct Process {
 }
 
 impl Process {
-    fn new(rt: &Sim, engine: &MemoryNode<Sim>) -> Self {
+    fn new(rt: &Sim, engine: &MemoryNode) -> Self {
         let (connection, told) = Connection::new(rt, engine);
         let cache = LayeredCache::builder(&remote(rt, connection.clone())).invalidations(told);
         let cache = match below(rt, 3) {
@@ -93,7 +93,7 @@ impl Process {
 }
 
 /// Waits until each process has received all invalidations. No operation may be running.
-async fn barrier(rt: &Sim, engine: &MemoryNode<Sim>, processes: &[Process]) {
+async fn barrier(rt: &Sim, engine: &MemoryNode, processes: &[Process]) {
     let truth = remote(rt, engine.client());
     for process in processes {
         process.connection.mend();
@@ -113,7 +113,7 @@ async fn race(rt: Sim) {
 }
 
 async fn rounds(rt: Sim, count: u32, steps: usize) {
-    let engine = MemoryNode::with_runtime(&rt, 1 << 20).expect("valid settings");
+    let engine = MemoryNode::new(&rt, 1 << 20).expect("valid settings");
     let processes = [(); 2].map(|()| Process::new(&rt, &engine));
     let numbers = Arc::new(AtomicU64::new(1));
     for _ in 0..count {
@@ -153,7 +153,7 @@ fn nothing_is_stale_over_several_nodes() {
     let explore = || Explore::new().seeds(0..mtaio_test::scaled(100));
     for explore in [explore(), explore().schedule(Schedule::Pct(3)).faults(FAULTS)] {
         Sim::explore(explore, |rt| async move {
-            let engines = [(); 3].map(|()| MemoryNode::with_runtime(&rt, 1 << 20).unwrap());
+            let engines = [(); 3].map(|()| MemoryNode::new(&rt, 1 << 20).unwrap());
             let process = || {
                 let mut remote =
                     DistributedCache::<u32, u64>::builder().namespace("mtaio").replication(3);
@@ -163,7 +163,7 @@ fn nothing_is_stale_over_several_nodes() {
                     told.push(client.invalidations(8).unwrap());
                     remote = remote.node(name, client);
                 }
-                let remote = remote.build_with_runtime(&rt).unwrap();
+                let remote = remote.build(&rt).unwrap();
                 let builder = LayeredCache::builder(&remote);
                 let builder =
                     told.into_iter().fold(builder, |builder, told| builder.invalidations(told));
@@ -205,7 +205,7 @@ fn nothing_is_stale_over_several_nodes() {
 #[test]
 fn an_overtaken_load_leaves_nothing_behind() {
     survives(|rt| async move {
-        let engine = MemoryNode::with_runtime(&rt, 1 << 20).unwrap();
+        let engine = MemoryNode::new(&rt, 1 << 20).unwrap();
         let processes = [(); 2].map(|()| Process::new(&rt, &engine));
         let origin = Arc::new(AtomicU64::new(1));
         let loaders: Vec<_> = processes
@@ -269,11 +269,11 @@ fn concurrent_readers_all_apply_invalidations() {
     Sim::run(0, |rt| async move {
         // A batch that fits in the buffer, and one that overflows it.
         for arriving in [1..2_u8, 1..4] {
-            let (hook, node) = (Hook::default(), MemoryNode::with_runtime(&rt, 1 << 20));
+            let (hook, node) = (Hook::default(), MemoryNode::new(&rt, 1 << 20));
             let remote = DistributedCache::<u32, u64>::builder()
                 .namespace("mtaio")
                 .key_codec(Hooked(hook.clone()));
-            let remote = remote.node("ada", node.unwrap()).build_with_runtime(&rt);
+            let remote = remote.node("ada", node.unwrap()).build(&rt);
             let remote = remote.unwrap();
             let (invalidator, told) = Invalidations::channel(2).unwrap();
             let cache = LayeredCache::builder(&remote).invalidations(told).build();

@@ -18,7 +18,7 @@ async fn a_write_reaches_the_slow_node_after_its_callers_deadline<R: Runtime>(rt
     let nodes = three(&rt, ms(0));
     let slow = NodeFaults::new().latency(ms(200), ms(200));
     nodes[2].set_faults(slow).expect("valid settings");
-    let cache = over(&nodes, 3).node_timeout(LONG).build_with_runtime(&rt);
+    let cache = over(&nodes, 3).node_timeout(LONG).build(&rt);
     let cache = cache.expect("valid settings");
     let deadline = Ambient::current().with_deadline(rt.now() + ms(100));
     deadline.attach(cache.insert(&1, &10)).await.expect("two nodes should be a quorum");
@@ -31,7 +31,7 @@ async fn a_write_ends_at_its_callers_deadline<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(0));
     nodes[0].set_link(Link::Silent);
     nodes[1].set_link(Link::Silent);
-    let cache = over(&nodes, 3).node_timeout(LONG).build_with_runtime(&rt);
+    let cache = over(&nodes, 3).node_timeout(LONG).build(&rt);
     let cache = cache.expect("valid settings");
     let begun = rt.now();
     let deadline = Ambient::current().with_deadline(begun + ms(100));
@@ -48,7 +48,7 @@ async fn a_write_ends_at_its_callers_deadline<R: Runtime>(rt: R) {
 
 async fn a_shared_load_outlives_its_first_caller<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(0));
-    let remote = over(&nodes, 1).build_with_runtime(&rt).expect("valid settings");
+    let remote = over(&nodes, 1).build(&rt).expect("valid settings");
     let cache =
         LayeredCache::builder(&remote).local_ttl(ms(60_000)).build().expect("valid settings");
     let begun = Gate::default();

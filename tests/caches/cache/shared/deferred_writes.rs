@@ -18,7 +18,7 @@ on_every_runtime!(seeds = 10; keeping_unwritten_values_can_be_enabled);
 
 async fn keeping_unwritten_values_can_be_enabled<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(0));
-    let remote = over(&nodes[..1], 1).build_with_runtime(&rt).expect("valid settings");
+    let remote = over(&nodes[..1], 1).build(&rt).expect("valid settings");
     let plain = LayeredCache::builder(&remote)
         .local_ttl(Duration::from_secs(60))
         .build()
@@ -40,7 +40,7 @@ async fn keeping_unwritten_values_can_be_enabled<R: Runtime>(rt: R) {
 fn an_unwritten_value_is_kept_and_written_later() {
     Sim::run(0, |rt| async move {
         let nodes = three(&rt, ms(0));
-        let remote = over(&nodes[..1], 1).build_with_runtime(&rt).unwrap();
+        let remote = over(&nodes[..1], 1).build(&rt).unwrap();
         let (invalidator, told) = Invalidations::channel(9).unwrap();
         let cache = LayeredCache::builder(&remote).invalidations(told);
         let cache = cache.keep_writes_while_unreachable(10 * SECOND).build().unwrap();
@@ -77,7 +77,7 @@ fn a_failing_origin_is_backed_off() {
     Sim::run(0, |rt| async move {
         let nodes = three(&rt, ms(0));
         let remote = over(&nodes[..1], 1).default_ttl(SECOND);
-        let remote = remote.build_with_runtime(&rt).unwrap();
+        let remote = remote.build(&rt).unwrap();
         let cache = LayeredCache::builder(&remote)
             .local_ttl(Duration::from_secs(60))
             .stale_on_error(3_600 * SECOND);
@@ -108,7 +108,7 @@ fn a_failing_origin_is_backed_off() {
 fn only_values_that_the_nodes_will_get_are_kept() {
     Sim::run(0, |rt| async move {
         let nodes = three(&rt, ms(0));
-        let tagged = over(&nodes[..1], 1).tags_of(|_, _| ["all"]).build_with_runtime(&rt);
+        let tagged = over(&nodes[..1], 1).tags_of(|_, _| ["all"]).build(&rt);
         let tagged = LayeredCache::builder(&tagged.unwrap()).local_ttl(Duration::from_secs(60));
         let tagged = tagged.keep_writes_while_unreachable(60 * SECOND).build().unwrap();
         nodes[0].set_link(Link::Down);
@@ -118,7 +118,7 @@ fn only_values_that_the_nodes_will_get_are_kept() {
         let large = DistributedCache::<u32, Vec<u8>>::builder()
             .namespace("mtaio")
             .node("ada", nodes[0].clone());
-        let large = large.max_value_size(4 << 20).build_with_runtime(&rt).unwrap();
+        let large = large.max_value_size(4 << 20).build(&rt).unwrap();
         let large = LayeredCache::builder(&large)
             .local_ttl(Duration::from_secs(60))
             .keep_writes_while_unreachable(60 * SECOND);
@@ -139,7 +139,7 @@ fn only_values_that_the_nodes_will_get_are_kept() {
 fn an_older_value_does_not_replace_it_after_the_outage() {
     Sim::run(0, |rt| async move {
         let nodes = three(&rt, ms(0));
-        let remote = over(&nodes[..1], 1).build_with_runtime(&rt).unwrap();
+        let remote = over(&nodes[..1], 1).build(&rt).unwrap();
         let (invalidator, told) = Invalidations::channel(9).unwrap();
         let cache = LayeredCache::builder(&remote).invalidations(told);
         let cache = cache.keep_writes_while_unreachable(10 * SECOND).build().unwrap();
@@ -160,7 +160,7 @@ fn an_older_value_does_not_replace_it_after_the_outage() {
 fn an_insertion_that_succeeds_is_seen() {
     Sim::explore(Explore::new().seeds(0..50), |rt| async move {
         let nodes = three(&rt, ms(0));
-        let remote = over(&nodes[..1], 1).build_with_runtime(&rt).unwrap();
+        let remote = over(&nodes[..1], 1).build(&rt).unwrap();
         let cache = LayeredCache::builder(&remote)
             .local_ttl(Duration::from_secs(60))
             .keep_writes_while_unreachable(10 * SECOND);

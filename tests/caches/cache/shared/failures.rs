@@ -49,15 +49,15 @@ impl<F: Fn() -> NodeError + Send + Sync + 'static> CacheNode for Always<F> {
 fn beside<R: Runtime>(
     rt: &R,
     error: impl Fn() -> NodeError + Send + Sync + 'static,
-) -> DistributedCache<u32, u64, R> {
-    let node = || MemoryNode::with_runtime(rt, 1 << 20).expect("valid settings");
+) -> DistributedCache<u32, u64> {
+    let node = || MemoryNode::new(rt, 1 << 20).expect("valid settings");
     let cache = DistributedCache::builder()
         .namespace("mtaio")
         .node("ada", node())
         .node("bob", Always(error))
         .node("eve", node())
         .replication(3);
-    cache.build_with_runtime(rt).expect("valid settings")
+    cache.build(rt).expect("valid settings")
 }
 
 on_every_runtime!(seeds = 10; errors_report_which_nodes_failed);
@@ -92,7 +92,7 @@ async fn errors_report_which_nodes_failed<R: Runtime>(rt: R) {
     let cache = DistributedCache::<u32, u64>::builder()
         .namespace("mtaio")
         .node("ada", Always(|| NodeError::refused("wrong password")));
-    let cache = cache.build_with_runtime(&rt).expect("valid settings");
+    let cache = cache.build(&rt).expect("valid settings");
     let error = cache.get(&1).await.expect_err("the call should fail");
     let message = "read: 0 of 1 nodes answered; `ada`: the node rejected the call: wrong password";
     assert_eq!(error.to_string(), message);
@@ -114,7 +114,7 @@ fn the_callers_deadline_does_not_count_against_the_node() {
     Sim::run(0, |rt| async move {
         let nodes = three(&rt, ms(0));
         nodes[0].set_link(mtaio::cache::Link::Silent);
-        let cache = over(&nodes[..1], 1).build_with_runtime(&rt).unwrap();
+        let cache = over(&nodes[..1], 1).build(&rt).unwrap();
         for _ in 0..20 {
             let begun = rt.now();
             let deadline = Deadline::after(&rt, ms(10));
@@ -142,7 +142,7 @@ fn calls_to_a_slow_node_are_bounded() {
         let nodes = three(&rt, ms(0));
         nodes[0].set_link(mtaio::cache::Link::Silent);
         let cache = over(&nodes[..1], 1).node_calls(4);
-        let cache = cache.build_with_runtime(&rt).unwrap();
+        let cache = cache.build(&rt).unwrap();
         let callers: Vec<_> = (0..30)
             .map(|key| {
                 let cache = cache.clone();

@@ -22,10 +22,10 @@ type Change = Invalidate<u32>;
 /// Returns a cache with the keys 1 and 2, which the event `change` invalidates, and its shared layer.
 async fn filled<R: Runtime>(
     rt: &R,
-    nodes: &[Node<R>],
+    nodes: &[Node],
     emitter: &EventEmitter,
-) -> (LayeredCache<u32, u64, R>, DistributedCache<u32, u64, R>) {
-    let remote = over(nodes, 1).build_with_runtime(rt).expect("valid settings");
+) -> (LayeredCache<u32, u64>, DistributedCache<u32, u64>) {
+    let remote = over(nodes, 1).build(rt).expect("valid settings");
     let cache = LayeredCache::builder(&remote).local_ttl(LONG).build().expect("valid settings");
     cache.invalidate_on(emitter.named::<Change>("change"), Change::clone);
     for key in [1, 2] {

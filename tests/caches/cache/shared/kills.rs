@@ -8,10 +8,10 @@ use mtaio_test::{WORKER, done_or_dropped, ms, survives};
 
 use crate::cache::shared::{Node, alone, below, over, three};
 
-type Cache = DistributedCache<u32, u64, Sim>;
+type Cache = DistributedCache<u32, u64>;
 
-fn cache(rt: &Sim, nodes: &[Node<Sim>]) -> Cache {
-    over(nodes, 3).build_with_runtime(rt).expect("valid settings")
+fn cache(rt: &Sim, nodes: &[Node]) -> Cache {
+    over(nodes, 3).build(rt).expect("valid settings")
 }
 
 /// Writes and reads two keys in turn, and returns their last values.

@@ -136,15 +136,15 @@ fn a_tombstone_covers_an_outage_followed_by_a_deploy() {
     }
 }
 
-fn large_nodes(rt: &Sim) -> [Node<Sim>; 2] {
+fn large_nodes(rt: &Sim) -> [Node; 2] {
     [(); 2].map(|()| {
-        let memory = MemoryNode::with_runtime(rt, 64 << 20).expect("valid settings");
-        FaultNode::with_runtime(rt, memory, NodeFaults::new()).expect("valid settings")
+        let memory = MemoryNode::new(rt, 64 << 20).expect("valid settings");
+        FaultNode::new(rt, memory, NodeFaults::new()).expect("valid settings")
     })
 }
 
 /// Its values have no TTL, so they outlive their tombstones.
-fn texts(rt: &Sim, nodes: &[Node<Sim>]) -> DistributedCache<String, String> {
+fn texts(rt: &Sim, nodes: &[Node]) -> DistributedCache<String, String> {
     let builder = DistributedCache::<String, String>::builder().namespace("mtaio");
     let mut builder = builder.default_ttl(None).keep_removals(60 * SECOND);
     for (node, name) in nodes.iter().zip(NAMES) {

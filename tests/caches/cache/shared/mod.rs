@@ -58,24 +58,21 @@ pub fn below<R: Runtime>(rt: &R, n: usize) -> usize {
     ((u128::from(rt.entropy()) * n as u128) >> 64) as usize
 }
 
-pub type Node<R> = FaultNode<MemoryNode<R>, R>;
+pub type Node = FaultNode<MemoryNode>;
 
 pub const NAMES: [&str; 3] = ["ada", "bob", "eve"];
 
 /// Three nodes with a latency of up to `latency`.
-pub fn three<R: Runtime>(rt: &R, latency: Duration) -> [Node<R>; 3] {
+pub fn three<R: Runtime>(rt: &R, latency: Duration) -> [Node; 3] {
     NAMES.map(|_| {
-        let memory = MemoryNode::with_runtime(rt, 1 << 20).expect("valid settings");
+        let memory = MemoryNode::new(rt, 1 << 20).expect("valid settings");
         let faults = NodeFaults::new().latency(Duration::ZERO, latency);
-        FaultNode::with_runtime(rt, memory, faults).expect("valid settings")
+        FaultNode::new(rt, memory, faults).expect("valid settings")
     })
 }
 
 /// A cache over `nodes`, with `replication` copies of each key.
-pub fn over<R: Runtime>(
-    nodes: &[Node<R>],
-    replication: usize,
-) -> DistributedCacheBuilder<u32, u64> {
+pub fn over(nodes: &[Node], replication: usize) -> DistributedCacheBuilder<u32, u64> {
     let breaker =
         BreakerSettings { window: 20, min_calls: Some(5), probes: 1, ..Default::default() };
     let builder = DistributedCache::<u32, u64>::builder()
@@ -91,9 +88,9 @@ pub fn over<R: Runtime>(
 }
 
 /// A cache that uses only one of the nodes.
-pub fn alone<R: Runtime>(rt: &R, nodes: &[Node<R>], node: usize) -> DistributedCache<u32, u64, R> {
+pub fn alone<R: Runtime>(rt: &R, nodes: &[Node], node: usize) -> DistributedCache<u32, u64> {
     let cache = DistributedCache::<u32, u64>::builder()
         .namespace("mtaio")
         .node(NAMES[node], nodes[node].clone());
-    cache.build_with_runtime(rt).expect("valid settings")
+    cache.build(rt).expect("valid settings")
 }

@@ -18,7 +18,7 @@ on_every_runtime!(seeds = 10; clients_receive_each_others_invalidations);
 in_virtual_time!(seeds = 10; a_node_holds_bytes);
 
 async fn a_node_holds_bytes<R: Runtime>(rt: R) {
-    let node = MemoryNode::with_runtime(&rt, 1 << 20).expect("valid settings");
+    let node = MemoryNode::new(&rt, 1 << 20).expect("valid settings");
     assert_eq!(node.get(b"").await.ok(), Some(None));
     node.insert(b"", b"", None).await.expect("`insert` should succeed");
     node.insert(b"a:1", b"one", None).await.expect("`insert` should succeed");
@@ -65,7 +65,7 @@ async fn a_node_holds_bytes<R: Runtime>(rt: R) {
 #[test]
 fn a_listener_that_panics_hides_no_change() {
     Sim::run(0, |rt| async move {
-        let node = MemoryNode::with_runtime(&rt, 1 << 20).unwrap();
+        let node = MemoryNode::new(&rt, 1 << 20).unwrap();
         let mut rude = node.client().invalidations(10).unwrap();
         let mut other = node.client().invalidations(10).unwrap();
         let waker = panicking_waker();
@@ -79,7 +79,7 @@ fn a_listener_that_panics_hides_no_change() {
 }
 
 async fn clients_receive_each_others_invalidations<R: Runtime>(rt: R) {
-    let node = MemoryNode::with_runtime(&rt, 1 << 20).expect("valid settings");
+    let node = MemoryNode::new(&rt, 1 << 20).expect("valid settings");
     let other = node.client();
     let mut told = other.invalidations(10).expect("valid settings");
     let same = other.clone();
@@ -162,9 +162,9 @@ fn an_invalidation_wakes_its_waiter() {
 #[test]
 fn faults_occur_at_the_configured_rate() {
     Sim::run(7, |rt| async move {
-        let memory = MemoryNode::with_runtime(&rt, 1 << 20).unwrap();
+        let memory = MemoryNode::new(&rt, 1 << 20).unwrap();
         let faults = NodeFaults::new().errors(0.2).lost_requests(0.1).lost_replies(0.1);
-        let node = FaultNode::with_runtime(&rt, memory, faults).unwrap();
+        let node = FaultNode::new(&rt, memory, faults).unwrap();
         let (mut errors, mut silent) = (0, 0);
         for number in 0..2_000_u32 {
             let key = number.to_be_bytes();
@@ -186,8 +186,8 @@ fn faults_occur_at_the_configured_rate() {
 fn a_link_is_cut_at_the_configured_step() {
     Sim::run(0, |rt| async move {
         let cut = async |steps, link| {
-            let memory = MemoryNode::with_runtime(&rt, 1 << 20).unwrap();
-            let node = FaultNode::with_runtime(&rt, memory, NodeFaults::new());
+            let memory = MemoryNode::new(&rt, 1 << 20).unwrap();
+            let node = FaultNode::new(&rt, memory, NodeFaults::new());
             let node = node.unwrap();
             node.cut_after(steps, link);
             let answer = timeout(&rt, ms(1), node.insert(b"key", b"1", None)).await;

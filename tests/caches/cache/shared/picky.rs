@@ -15,8 +15,8 @@ pub type Rejection = fn(Option<Duration>) -> Option<NodeError>;
 
 /// A node that rejects writes, depending on their time to live.
 #[derive(Clone)]
-pub struct Picky<R: Runtime> {
-    pub node: Node<R>,
+pub struct Picky {
+    pub node: Node,
     pub rejection: Arc<Mutex<Rejection>>,
     pub unreadable: Option<(&'static [u8], ReadError)>,
     /// Whether it rejects reads and writes alike, as after a failed login.
@@ -27,8 +27,8 @@ pub const FULL: Rejection = |ttl| (ttl != Some(Duration::ZERO)).then(|| NodeErro
 pub const READ_ONLY: Rejection = |_| Some(NodeError::unavailable("READONLY"));
 pub const DENIED: Rejection = |_| Some(NodeError::refused("NOPERM"));
 
-impl<R: Runtime> Picky<R> {
-    pub fn new(rt: &R) -> [Self; 1] {
+impl Picky {
+    pub fn new<R: Runtime>(rt: &R) -> [Self; 1] {
         let [node, ..] = three(rt, ms(0));
         let rejection: Rejection = |_| None;
         let rejection = Arc::new(Mutex::new(rejection));
@@ -46,14 +46,14 @@ impl<R: Runtime> Picky<R> {
     }
 
     /// How many requests arrive within `period`.
-    pub async fn calls_within(&self, rt: &R, period: Duration) -> u64 {
+    pub async fn calls_within<R: Runtime>(&self, rt: &R, period: Duration) -> u64 {
         let before = self.node.stats().calls;
         rt.sleep(period).await;
         self.node.stats().calls - before
     }
 }
 
-impl<R: Runtime> CacheNode for Picky<R> {
+impl CacheNode for Picky {
     mtaio_test::non_atomic_insert_if!();
 
     fn get<'a>(&'a self, key: &'a [u8]) -> NodeFuture<'a, Option<Vec<u8>>> {

@@ -11,11 +11,11 @@ use crate::cache::shared::skewed::ahead_by;
 use crate::cache::shared::{Node, below, three};
 
 /// A cache in which all values have the tag `all`.
-fn cache<R: Runtime>(rt: &impl Runtime, nodes: &[Node<R>]) -> DistributedCache<u32, u64> {
+fn cache(rt: &impl Runtime, nodes: &[Node]) -> DistributedCache<u32, u64> {
     builder(nodes).tags_of(|_, _| ["all"]).build(rt).expect("valid settings")
 }
 
-async fn evict_tags<R: Runtime>(node: &Node<R>) {
+async fn evict_tags(node: &Node) {
     node.node().clear(b"mtaio:v1:\0tag:").await.expect("`clear` should succeed");
 }
 

@@ -21,7 +21,7 @@ pub struct Connection(Arc<Inner>);
 
 struct Inner {
     rt: Sim,
-    engine: MemoryNode<Sim>,
+    engine: MemoryNode,
     /// The invalidations of the engine.
     tap: Mutex<Invalidations>,
     /// The invalidations in transit, and the number of those that arrived.
@@ -34,7 +34,7 @@ struct Inner {
 
 impl Connection {
     /// Connects a client to `engine`. Returns it with its invalidations.
-    pub fn new(rt: &Sim, engine: &MemoryNode<Sim>) -> (Self, Invalidations) {
+    pub fn new(rt: &Sim, engine: &MemoryNode) -> (Self, Invalidations) {
         let engine = engine.client();
         let tap = Mutex::new(engine.invalidations(1_000).expect("valid settings"));
         let (listener, told) = Invalidations::channel(16).expect("valid settings");
@@ -105,7 +105,7 @@ impl Connection {
     /// Sends a request. The reply arrives after all earlier invalidations.
     fn call<'a, T: Send + 'a>(
         &'a self,
-        call: impl FnOnce(&'a MemoryNode<Sim>) -> NodeFuture<'a, T> + Send + 'a,
+        call: impl FnOnce(&'a MemoryNode) -> NodeFuture<'a, T> + Send + 'a,
     ) -> NodeFuture<'a, T> {
         Box::pin(async move {
             let cuts = self.cuts();

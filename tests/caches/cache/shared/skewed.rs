@@ -50,8 +50,8 @@ fn a_write_is_newer_than_any_version_its_writer_has_seen() {
             let nodes = three(&rt, ms(0));
             let skew = Arc::new(AtomicU64::new(seconds));
             let ahead = Hooked { rt: rt.clone(), hooks: Ahead(Arc::clone(&skew)) };
-            let ahead = over(&nodes, 3).build_with_runtime(&ahead).unwrap();
-            let cache = over(&nodes, 3).build_with_runtime(&rt).unwrap();
+            let ahead = over(&nodes, 3).build(&ahead).unwrap();
+            let cache = over(&nodes, 3).build(&rt).unwrap();
             ahead.insert(&1, &1).await.unwrap();
             ahead.settled().await;
             if second == Second::AnotherThatHasRead {

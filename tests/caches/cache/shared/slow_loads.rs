@@ -5,13 +5,13 @@ use mtaio::cache::{DistributedCache, LayeredCache, MemoryNode};
 use mtaio_sim::Sim;
 use mtaio_test::{Gate, ms};
 
-type Layered = LayeredCache<u32, u64, Sim>;
+type Layered = LayeredCache<u32, u64>;
 
-fn instance(rt: &Sim, engine: &MemoryNode<Sim>, is_notified: bool) -> Layered {
+fn instance(rt: &Sim, engine: &MemoryNode, is_notified: bool) -> Layered {
     let node = engine.client();
     let invalidations = node.invalidations(100).expect("valid capacity");
     let remote = DistributedCache::<u32, u64>::builder().namespace("mtaio").node("ada", node);
-    let remote = remote.build_with_runtime(rt).expect("valid settings");
+    let remote = remote.build(rt).expect("valid settings");
 
     let mut builder = LayeredCache::builder(&remote).local_ttl(ms(60_000));
     if is_notified {
@@ -29,7 +29,7 @@ enum Change {
 }
 
 async fn check(rt: &Sim, change: Change, is_notified: bool, is_own: bool) {
-    let engine = MemoryNode::with_runtime(rt, 1 << 20).expect("valid settings");
+    let engine = MemoryNode::new(rt, 1 << 20).expect("valid settings");
     let cache = instance(rt, &engine, is_notified);
     let other = instance(rt, &engine, is_notified);
     let gate = Gate::default();

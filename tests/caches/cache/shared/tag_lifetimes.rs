@@ -22,8 +22,8 @@ in_virtual_time!(
 fn tagged<R: Runtime>(
     rt: &R,
     builder: DistributedCacheBuilder<u32, u64>,
-) -> DistributedCache<u32, u64, R> {
-    builder.default_ttl(TTL).tags_of(|_, _| ["all"]).build_with_runtime(rt).expect("valid settings")
+) -> DistributedCache<u32, u64> {
+    builder.default_ttl(TTL).tags_of(|_, _| ["all"]).build(rt).expect("valid settings")
 }
 
 /// Only the simulator advances the wall clock.

@@ -25,17 +25,17 @@ fn tag(value: u64) -> String {
 }
 
 /// A process with its own client.
-fn process<R: Runtime>(rt: &R, node: &MemoryNode<R>) -> LayeredCache<u32, u64, R> {
+fn process<R: Runtime>(rt: &R, node: &MemoryNode) -> LayeredCache<u32, u64> {
     let client = node.client();
     let told = client.invalidations(100).expect("valid settings");
     let shared = DistributedCache::<u32, u64>::builder().namespace("mtaio").node("ada", client);
-    let shared = shared.tags_of(|_, value| [tag(*value)]).build_with_runtime(rt);
+    let shared = shared.tags_of(|_, value| [tag(*value)]).build(rt);
     let builder = LayeredCache::builder(&shared.expect("valid settings"));
     builder.invalidations(told).build().expect("valid settings")
 }
 
 async fn invalidating_a_tag_removes_its_values_in_all_processes<R: Runtime>(rt: R) {
-    let node = MemoryNode::with_runtime(&rt, 1 << 20).expect("valid settings");
+    let node = MemoryNode::new(&rt, 1 << 20).expect("valid settings");
     let [one, other] = [process(&rt, &node), process(&rt, &node)];
     let keys: Vec<u32> = (0..20).collect();
     let loads = AtomicU64::new(0);
@@ -69,7 +69,7 @@ async fn invalidating_a_tag_removes_its_values_in_all_processes<R: Runtime>(rt: 
 }
 
 async fn a_running_load_does_not_restore_invalidated_values<R: Runtime>(rt: R) {
-    let node = MemoryNode::with_runtime(&rt, 1 << 20).expect("valid settings");
+    let node = MemoryNode::new(&rt, 1 << 20).expect("valid settings");
     let [one, other] = [process(&rt, &node), process(&rt, &node)];
     one.insert(&17, &17).await.expect("`insert` should succeed");
     for by in [&one, &other] {
@@ -89,7 +89,7 @@ async fn a_running_load_does_not_restore_invalidated_values<R: Runtime>(rt: R) {
 async fn a_node_that_missed_the_invalidation_restores_nothing<R: Runtime>(rt: R) {
     for away in 0..3 {
         let nodes = three(&rt, ms(0));
-        let cache = over(&nodes, 3).tags_of(|_, value| [tag(*value)]).build_with_runtime(&rt);
+        let cache = over(&nodes, 3).tags_of(|_, value| [tag(*value)]).build(&rt);
         let cache = cache.expect("valid settings");
         cache.insert(&1, &7).await.expect("`insert` should succeed");
         cache.settled().await;
@@ -110,7 +110,7 @@ async fn a_node_that_missed_the_invalidation_restores_nothing<R: Runtime>(rt: R)
 }
 
 async fn a_lost_generation_restores_nothing<R: Runtime>(rt: R) {
-    let node = MemoryNode::with_runtime(&rt, 1 << 20).expect("valid settings");
+    let node = MemoryNode::new(&rt, 1 << 20).expect("valid settings");
     let one = process(&rt, &node);
     one.remote().insert(&7, &7).await.expect("`insert` should succeed");
     one.remote().insert(&8, &8).await.expect("`insert` should succeed");
@@ -124,7 +124,7 @@ async fn a_lost_generation_restores_nothing<R: Runtime>(rt: R) {
 
 /// Releases without tag support reject the value because of its marker.
 async fn a_value_with_tags_is_marked<R: Runtime>(rt: R) {
-    let node = MemoryNode::with_runtime(&rt, 1 << 20).expect("valid settings");
+    let node = MemoryNode::new(&rt, 1 << 20).expect("valid settings");
     let cache = process(&rt, &node);
     cache.insert(&7, &7).await.expect("`insert` should succeed");
     let bytes = node.get(b"mtaio:v1:7").await.ok().flatten().expect("the key should exist");
@@ -132,7 +132,7 @@ async fn a_value_with_tags_is_marked<R: Runtime>(rt: R) {
     // A cache without tags reads it, and one with tags reads values without.
     let plain =
         DistributedCache::<u32, u64>::builder().namespace("mtaio").node("ada", node.clone());
-    let plain = plain.build_with_runtime(&rt).expect("valid settings");
+    let plain = plain.build(&rt).expect("valid settings");
     assert_eq!(plain.get(&7).await.ok(), Some(Some(7)));
     plain.insert(&7, &70).await.expect("`insert` should succeed");
     let bytes = node.get(b"mtaio:v1:7").await.ok().flatten().expect("the key should exist");
@@ -143,7 +143,7 @@ async fn a_value_with_tags_is_marked<R: Runtime>(rt: R) {
 async fn an_invalidation_is_one_write<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(0));
     let node = &nodes[..1];
-    let cache = over(node, 1).tags_of(|_, value| [tag(*value)]).build_with_runtime(&rt);
+    let cache = over(node, 1).tags_of(|_, value| [tag(*value)]).build(&rt);
     let cache = cache.expect("valid settings");
     let calls = || node[0].stats().calls;
     let layered =
@@ -162,7 +162,7 @@ async fn an_invalidation_is_one_write<R: Runtime>(rt: R) {
 /// All of them, not only the first one that needs the tag.
 async fn values_whose_tag_is_unreachable_are_kept_near<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(0));
-    let shared = over(&nodes, 1).tags_of(|_, _| ["all"]).build_with_runtime(&rt);
+    let shared = over(&nodes, 1).tags_of(|_, _| ["all"]).build(&rt);
     let shared = shared.expect("valid settings");
     shared.invalidate_tag("all").await.expect("`invalidate_tag` should succeed");
     let with_tag = nodes.iter().find(|node| node.stats().calls > 0).expect("expected a match");

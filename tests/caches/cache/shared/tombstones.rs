@@ -12,7 +12,7 @@ use crate::cache::shared::{Node, over, three};
 const MINUTE: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(86_400);
 
-fn sessions<R: Runtime>(nodes: &[Node<R>], replicas: usize) -> DistributedCacheBuilder<u32, u64> {
+fn sessions(nodes: &[Node], replicas: usize) -> DistributedCacheBuilder<u32, u64> {
     over(nodes, replicas).namespace("sessions")
 }
 

@@ -14,7 +14,7 @@ const KEYS: u32 = 20;
 /// How long a node takes to catch up on what it missed.
 const BACK: Duration = Duration::from_secs(3);
 
-fn cache<R: Runtime>(rt: &R, nodes: &[Node<R>]) -> DistributedCache<u32, u64, R> {
+fn cache<R: Runtime>(rt: &R, nodes: &[Node]) -> DistributedCache<u32, u64> {
     let cache = over(&nodes[..2], 1).high_availability();
     // The breaker from `over` stays open for longer than the default one.
     let breaker = mtaio::policy::BreakerSettings {
@@ -25,7 +25,7 @@ fn cache<R: Runtime>(rt: &R, nodes: &[Node<R>]) -> DistributedCache<u32, u64, R>
         ..Default::default()
     };
     let cache = cache.node_breaker(breaker);
-    cache.build_with_runtime(rt).expect("valid settings")
+    cache.build(rt).expect("valid settings")
 }
 
 on_every_runtime!(seeds = 10; everything_works_with_either_node);
@@ -140,7 +140,7 @@ fn a_node_that_missed_too_much_is_emptied() {
         let nodes = three(&rt, ms(0));
         let builder = DistributedCache::<u32, Vec<u8>>::builder().namespace("mtaio");
         let builder = builder.node("ada", nodes[0].clone()).node("bob", nodes[1].clone());
-        let cache = builder.high_availability().build_with_runtime(&rt).unwrap();
+        let cache = builder.high_availability().build(&rt).unwrap();
         cache.insert(&0, &vec![1]).await.unwrap();
         nodes[0].set_link(Link::Down);
         cache.insert(&0, &vec![2]).await.expect("one node should be enough");
@@ -153,7 +153,7 @@ fn a_node_that_missed_too_much_is_emptied() {
         let first = DistributedCache::<u32, Vec<u8>>::builder()
             .namespace("mtaio")
             .node("ada", nodes[0].clone());
-        let first = first.build_with_runtime(&rt).unwrap().get(&0).await;
+        let first = first.build(&rt).unwrap().get(&0).await;
         assert_ne!(first.ok(), Some(Some(vec![1])), "the old value should be replaced");
     });
 }
@@ -190,7 +190,7 @@ fn nothing_is_handed_over_after_a_clear() {
 }
 
 /// A node whose `clear` is slow, because it has many keys.
-struct Large<R: Runtime>(Node<R>, R);
+struct Large<R: Runtime>(Node, R);
 
 impl<R: Runtime> CacheNode for Large<R> {
     mtaio_test::non_atomic_insert_if!();
@@ -231,7 +231,7 @@ fn a_large_node_is_emptied_once() {
         let nodes = three(&rt, ms(0));
         let cache = DistributedCache::<u32, u64>::builder().namespace("mtaio").high_availability();
         let cache = cache.node("ada", Large(nodes[0].clone(), rt.clone()));
-        let cache = cache.node("bob", nodes[1].clone()).build_with_runtime(&rt);
+        let cache = cache.node("bob", nodes[1].clone()).build(&rt);
         let cache = cache.unwrap();
         cache.insert(&1, &1).await.unwrap();
         nodes[0].set_link(Link::Down);

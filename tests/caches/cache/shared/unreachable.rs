@@ -10,15 +10,15 @@ use mtaio_test::{ms, on_every_runtime};
 
 use crate::cache::shared::{Node, over, three};
 
-type Cache<R> = LayeredCache<u32, u64, R>;
+type Cache = LayeredCache<u32, u64>;
 
 const KEYS: u32 = 10;
 const SECOND: Duration = Duration::from_secs(1);
 
 /// A cache over one node, with the source of its invalidations.
-fn cache<R: Runtime>(rt: &R, keep: Option<Duration>) -> (Node<R>, Invalidator, Cache<R>) {
+fn cache<R: Runtime>(rt: &R, keep: Option<Duration>) -> (Node, Invalidator, Cache) {
     let [node, ..] = three(rt, ms(0));
-    let remote = over(std::slice::from_ref(&node), 1).build_with_runtime(rt);
+    let remote = over(std::slice::from_ref(&node), 1).build(rt);
     let (invalidator, told) = Invalidations::channel(100).expect("valid capacity");
     let builder = LayeredCache::builder(&remote.expect("valid settings")).invalidations(told);
     let builder = match keep {
@@ -28,7 +28,7 @@ fn cache<R: Runtime>(rt: &R, keep: Option<Duration>) -> (Node<R>, Invalidator, C
     (node, invalidator, builder.build().expect("valid settings"))
 }
 
-fn cut<R: Runtime>(node: &Node<R>, invalidator: &Invalidator) {
+fn cut(node: &Node, invalidator: &Invalidator) {
     node.set_link(Link::Down);
     invalidator.lost();
 }
@@ -176,7 +176,7 @@ fn a_load_is_kept_and_shared_although_the_node_is_lost_again() {
 fn a_doubtful_value_expires_when_it_is_read() {
     Sim::run(0, |rt| async move {
         let [node, ..] = three(&rt, ms(0));
-        let remote = over(std::slice::from_ref(&node), 1).build_with_runtime(&rt);
+        let remote = over(std::slice::from_ref(&node), 1).build(&rt);
         let (invalidator, told) = Invalidations::channel(9).unwrap();
         let cache = LayeredCache::builder(&remote.unwrap()).invalidations(told);
         let cache = cache.stale_on_error(SECOND).build().unwrap();

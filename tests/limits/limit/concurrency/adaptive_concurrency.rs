@@ -19,14 +19,14 @@ use crate::limit::concurrency::below;
 #[derive(Clone)]
 struct Server {
     rt: Sim,
-    slots: ConcurrencyLimiter<Sim>,
+    slots: ConcurrencyLimiter,
     /// The time per request, in microseconds.
     work: Arc<std::sync::atomic::AtomicU64>,
 }
 
 impl Server {
     fn new(rt: &Sim, capacity: u32) -> Self {
-        let slots = ConcurrencyLimiter::with_runtime(rt, capacity).expect("valid capacity");
+        let slots = ConcurrencyLimiter::new(rt, capacity).expect("valid capacity");
         Self { rt: rt.clone(), slots, work: Arc::new(20_000.into()) }
     }
 
@@ -41,7 +41,7 @@ impl Server {
 /// Sends three times as many requests as the server can handle.
 fn overload(
     rt: &Sim,
-    limiter: &AdaptiveConcurrency<Sim>,
+    limiter: &AdaptiveConcurrency,
     server: &Server,
 ) -> (Arc<AtomicBool>, mtaio::Task<()>) {
     let is_over = Arc::new(AtomicBool::new(false));
@@ -65,7 +65,7 @@ fn overload(
 }
 
 /// The mean, the lowest and the highest limit of one second.
-async fn limits(rt: &Sim, limiter: &AdaptiveConcurrency<Sim>) -> (f64, u32, u32) {
+async fn limits(rt: &Sim, limiter: &AdaptiveConcurrency) -> (f64, u32, u32) {
     let (mut sum, mut least, mut most) = (0, u32::MAX, 0);
     for _ in 0..100 {
         rt.sleep(ms(10)).await;
@@ -96,7 +96,7 @@ fn it_finds_the_capacity_and_follows_it() {
             Explore::new().seeds(seeds).max_polls(20_000_000).run_twice(1_000),
             move |rt| async move {
                 let settings = Adaptation::new().start(start);
-                let limiter = AdaptiveConcurrency::with_runtime(&rt, settings).unwrap();
+                let limiter = AdaptiveConcurrency::new(&rt, settings).unwrap();
                 let server = Server::new(&rt, 32);
                 let (is_over, arrivals) = overload(&rt, &limiter, &server);
                 for capacity in [32, 16, 32] {
@@ -119,7 +119,7 @@ fn slower_work_is_not_mistaken_for_overload() {
     Sim::explore(
         Explore::new().seeds(0..seeds()).max_polls(20_000_000).run_twice(1_000),
         |rt| async move {
-            let limiter = AdaptiveConcurrency::with_runtime(&rt, Adaptation::new()).unwrap();
+            let limiter = AdaptiveConcurrency::new(&rt, Adaptation::new()).unwrap();
             let server = Server::new(&rt, 32);
             let (is_over, arrivals) = overload(&rt, &limiter, &server);
             rt.sleep(ms(5_000)).await;
@@ -148,7 +148,7 @@ fn constant_timeouts_never_raise_the_limit() {
     for told in [Told::Overload, Told::Ignored, Told::Dropped] {
         Sim::run(0, |rt| async move {
             let settings = Adaptation::new().range(2..=100).start(10);
-            let limiter = AdaptiveConcurrency::with_runtime(&rt, settings).unwrap();
+            let limiter = AdaptiveConcurrency::new(&rt, settings).unwrap();
             let tasks = [(); 40].map(|()| {
                 let (rt, limiter) = (rt.clone(), limiter.clone());
                 let spawner = rt.clone();
@@ -184,7 +184,7 @@ fn constant_timeouts_never_raise_the_limit() {
 fn a_limit_that_is_not_used_stays() {
     Sim::run(0, |rt| async move {
         let settings = Adaptation::new().start(20);
-        let limiter = AdaptiveConcurrency::with_runtime(&rt, settings).unwrap();
+        let limiter = AdaptiveConcurrency::new(&rt, settings).unwrap();
         for _ in 0..500 {
             limiter.run_judged(|()| Outcome::Success, rt.sleep(ms(1))).await.unwrap();
         }
@@ -197,7 +197,7 @@ fn a_limit_that_is_not_used_stays() {
 fn few_failures_are_ignored_and_many_lower_the_limit_immediately() {
     Sim::run(0, |rt| async move {
         let settings = Adaptation::new().start(100);
-        let limiter = AdaptiveConcurrency::with_runtime(&rt, settings).unwrap();
+        let limiter = AdaptiveConcurrency::new(&rt, settings).unwrap();
         for number in 1..=200 {
             let outcome = if number % 20 == 0 { Outcome::Overload } else { Outcome::Success };
             limiter.run_judged(|()| outcome, async {}).await.unwrap();
@@ -215,7 +215,7 @@ fn few_failures_are_ignored_and_many_lower_the_limit_immediately() {
 fn calls_that_started_under_another_limit_are_ignored() {
     Sim::run(0, |rt| async move {
         let settings = Adaptation::new().start(10);
-        let limiter = AdaptiveConcurrency::with_runtime(&rt, settings).unwrap();
+        let limiter = AdaptiveConcurrency::new(&rt, settings).unwrap();
         let mut permits: Vec<_> = (0..10).map(|_| limiter.try_acquire().unwrap()).collect();
         rt.sleep(ms(5)).await;
         for permit in permits.drain(..) {
@@ -233,7 +233,7 @@ fn calls_that_started_under_another_limit_are_ignored() {
 fn an_overweight_call_is_admitted_when_the_limiter_is_idle() {
     Sim::run(0, |rt| async move {
         let settings = Adaptation::new().range(1..=8).start(3);
-        let limiter = AdaptiveConcurrency::with_runtime(&rt, settings).unwrap();
+        let limiter = AdaptiveConcurrency::new(&rt, settings).unwrap();
         assert!(limiter.try_acquire_many(9).is_err());
         let light = limiter.try_acquire().unwrap();
         assert!(limiter.try_acquire_many(5).is_err());
@@ -250,7 +250,7 @@ fn an_overweight_call_is_admitted_when_the_limiter_is_idle() {
 fn nothing_is_lost_wherever_callers_are_dropped() {
     survives(|rt| async move {
         let settings = Adaptation::new().range(1..=6).start(2);
-        let limiter = AdaptiveConcurrency::with_runtime(&rt, settings).unwrap();
+        let limiter = AdaptiveConcurrency::new(&rt, settings).unwrap();
         let workers: Vec<_> = (0..4_u64)
             .map(|number| {
                 let (rt, limiter) = (rt.clone(), limiter.clone());
@@ -301,7 +301,7 @@ fn the_limit_stays_in_range_under_any_outcomes_and_reloads() {
     for seed in 0..20 {
         Sim::run(seed, |rt| async move {
             let mut settings = AdaptiveConcurrencySettings::default();
-            let limiter = AdaptiveConcurrency::with_runtime(&rt, Adaptation::new()).unwrap();
+            let limiter = AdaptiveConcurrency::new(&rt, Adaptation::new()).unwrap();
             for _ in 0..30 {
                 settings.min = 1 + below(&rt, 12) as u32;
                 settings.max = [settings.min, 30, u32::MAX][below(&rt, 3)];

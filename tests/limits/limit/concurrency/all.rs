@@ -17,8 +17,8 @@ use crate::limit::concurrency::a_rate;
 
 on_every_runtime!(seeds = 20; dining_philosophers_do_not_deadlock);
 
-fn forks<R: Runtime, const N: usize>(rt: &R) -> [ConcurrencyLimiter<R>; N] {
-    [(); N].map(|()| ConcurrencyLimiter::with_runtime(rt, 1).expect("valid limit"))
+fn forks<R: Runtime, const N: usize>(rt: &R) -> [ConcurrencyLimiter; N] {
+    [(); N].map(|()| ConcurrencyLimiter::new(rt, 1).expect("valid limit"))
 }
 
 async fn dining_philosophers_do_not_deadlock<R: Runtime>(rt: R) {
@@ -124,24 +124,24 @@ fn a_caller_of_several_limiters_is_not_starved_by_callers_of_one() {
 }
 
 /// A user's limiter without a rank.
-struct Plain(ConcurrencyLimiter<Sim>);
+struct Plain(ConcurrencyLimiter);
 
 impl Limiter for Plain {
-    type Permit<'a> = Permit<'a, Sim>;
+    type Permit<'a> = Permit<'a>;
 
-    fn try_acquire_many(&self, weight: u32) -> Result<Permit<'_, Sim>, TryAcquireError> {
+    fn try_acquire_many(&self, weight: u32) -> Result<Permit<'_>, TryAcquireError> {
         self.0.try_acquire_many(weight)
     }
 
-    async fn acquire_many(&self, weight: u32) -> Result<Permit<'_, Sim>, AcquireError> {
+    async fn acquire_many(&self, weight: u32) -> Result<Permit<'_>, AcquireError> {
         self.0.acquire_many(weight).await
     }
 
-    fn refund(&self, permit: Permit<'_, Sim>, _weight: u32) {
+    fn refund(&self, permit: Permit<'_>, _weight: u32) {
         drop(permit);
     }
 
-    fn complete(&self, permit: Permit<'_, Sim>, _outcome: Outcome) {
+    fn complete(&self, permit: Permit<'_>, _outcome: Outcome) {
         drop(permit);
     }
 }
@@ -226,7 +226,7 @@ fn a_weight_that_one_limiter_never_admits_is_rejected_immediately() {
 fn a_limiter_named_twice_is_rejected_if_it_has_too_few_permits() {
     Sim::run(0, |rt| async move {
         let [one, other] = forks(&rt);
-        let few = ConcurrencyLimiter::with_runtime(&rt, 3).unwrap();
+        let few = ConcurrencyLimiter::new(&rt, 3).unwrap();
         let clone = one.clone();
         let refused = acquire_all((&one, &other, &clone)).await.map(drop);
         assert_eq!(refused, Err(mtaio::limit::WeightError::new(2, 1).into()));

@@ -14,7 +14,7 @@ on_every_runtime!(seeds = 20; concurrency_never_exceeds_the_limit, a_panic_relea
 in_virtual_time!(seeds = 5; an_adaptive_limit_rises_with_successes_but_not_with_errors);
 
 async fn concurrency_never_exceeds_the_limit<R: Runtime>(rt: R) {
-    let limiter = ConcurrencyLimiter::with_runtime(&rt, 2).expect("valid limit");
+    let limiter = ConcurrencyLimiter::new(&rt, 2).expect("valid limit");
     let (census, clock) = (Census::default(), rt.clone());
     let inside = census.clone();
     let call = limiter.wrap(async move |number: u32| {
@@ -35,7 +35,7 @@ async fn concurrency_never_exceeds_the_limit<R: Runtime>(rt: R) {
 }
 
 async fn a_panic_releases_its_permits<R: Runtime>(rt: R) {
-    let limiter = ConcurrencyLimiter::with_runtime(&rt, 1).expect("valid limit");
+    let limiter = ConcurrencyLimiter::new(&rt, 1).expect("valid limit");
     let panics = limiter.run(async { panic!("on purpose") });
     assert!(AssertUnwindSafe(panics).catch_unwind().await.is_err());
     assert_eq!(limiter.run(async { 1 }).await, Ok(1));
@@ -47,7 +47,7 @@ async fn a_panic_releases_its_permits<R: Runtime>(rt: R) {
     drop(held);
 
     // A limiter that adapts learns from calls that end, not from those that are cancelled.
-    let learns = AdaptiveConcurrency::with_runtime(&rt, Adaptation::new()).expect("valid settings");
+    let learns = AdaptiveConcurrency::new(&rt, Adaptation::new()).expect("valid settings");
     let judged = learns.run_judged(|_: &u8| Outcome::Overload, async { 1 });
     assert_eq!(judged.await, Ok(1));
     drop(learns.run(std::future::pending::<Result<(), ()>>()));

@@ -119,7 +119,7 @@ fn weighted_calls_find_the_capacity() {
 fn quick_health_checks_do_not_throttle_the_traffic_that_follows() {
     for seed in 0..5 {
         Sim::run(seed, async |rt| {
-            let limiter = AdaptiveConcurrency::with_runtime(&rt, Adaptation::new()).unwrap();
+            let limiter = AdaptiveConcurrency::new(&rt, Adaptation::new()).unwrap();
             let service = Service::new(&rt, Profile::new(30, 3, Tail(3.5)));
             for _ in 0..300 + 40 * seed {
                 limiter.run(service.call()).await.unwrap().unwrap();
@@ -136,7 +136,7 @@ fn quick_health_checks_do_not_throttle_the_traffic_that_follows() {
 #[test]
 fn calls_that_take_no_time_do_not_spoil_the_baseline() {
     Sim::run(0, async |rt| {
-        let limiter = AdaptiveConcurrency::with_runtime(&rt, Adaptation::new()).unwrap();
+        let limiter = AdaptiveConcurrency::new(&rt, Adaptation::new()).unwrap();
         for _ in 0..500 {
             limiter.run_judged(|()| Outcome::Success, async {}).await.unwrap();
         }
@@ -153,7 +153,7 @@ fn calls_that_take_no_time_do_not_spoil_the_baseline() {
 fn a_limit_that_is_pinned_during_a_dip_adapts_again_when_released() {
     for (pinned, millis) in [(2, 0), (2, 30_000), (60, 0), (60, 30_000)] {
         Sim::run(0, async |rt| {
-            let limiter = AdaptiveConcurrency::with_runtime(&rt, Adaptation::new()).unwrap();
+            let limiter = AdaptiveConcurrency::new(&rt, Adaptation::new()).unwrap();
             let service = Service::new(&rt, Profile::new(30, 300, Tail(2.0)));
             let _callers = saturate(&rt, &limiter, &service);
             while limiter.stats().lowered < 3 {
@@ -174,7 +174,7 @@ fn a_limit_that_is_pinned_during_a_dip_adapts_again_when_released() {
     }
 }
 
-fn saturate(rt: &Sim, limiter: &AdaptiveConcurrency<Sim>, service: &Service) -> Vec<Task<()>> {
+fn saturate(rt: &Sim, limiter: &AdaptiveConcurrency, service: &Service) -> Vec<Task<()>> {
     let (limiter, service) = (limiter.clone(), service.clone());
     callers(rt, 100, move || async move {
         limiter.run(service.call()).await.unwrap().unwrap();
@@ -182,7 +182,7 @@ fn saturate(rt: &Sim, limiter: &AdaptiveConcurrency<Sim>, service: &Service) -> 
 }
 
 /// Checks that the mean limit of the next 20 s is near the `capacity`.
-async fn assert_settled(rt: &Sim, limiter: &AdaptiveConcurrency<Sim>, capacity: u32) {
+async fn assert_settled(rt: &Sim, limiter: &AdaptiveConcurrency, capacity: u32) {
     let mut limits = [0; 20];
     for limit in &mut limits {
         rt.sleep(ms(1_000)).await;
@@ -226,7 +226,7 @@ struct Totals {
 }
 
 struct Client {
-    limiter: AdaptiveConcurrency<Sim>,
+    limiter: AdaptiveConcurrency,
     totals: Arc<Mutex<Totals>>,
     _callers: Vec<Task<()>>,
 }
@@ -298,7 +298,7 @@ impl Scenario {
     }
 
     fn client(&self, rt: &Sim, service: &Service) -> Client {
-        let limiter = AdaptiveConcurrency::with_runtime(rt, Adaptation::new()).unwrap();
+        let limiter = AdaptiveConcurrency::new(rt, Adaptation::new()).unwrap();
         let totals = Arc::new(Mutex::new(Totals::default()));
         let Self { weight, timeout: time_limit, .. } = *self;
         let shared = Arc::new((rt.clone(), service.clone(), limiter.clone(), Arc::clone(&totals)));

@@ -61,12 +61,12 @@ async fn overload<R: Runtime, L: Limiter + Clone>(rt: &R, limiter: &L, calls: u3
     *counts.lock().expect("not poisoned")
 }
 
-fn single<R: Runtime>(rt: &R) -> ConcurrencyLimiter<R> {
-    ConcurrencyLimiter::with_runtime(rt, 1).expect("valid limit")
+fn single<R: Runtime>(rt: &R) -> ConcurrencyLimiter {
+    ConcurrencyLimiter::new(rt, 1).expect("valid limit")
 }
 
-fn pinned<R: Runtime>(rt: &R) -> AdaptiveConcurrency<R> {
-    AdaptiveConcurrency::with_runtime(rt, Adaptation::new().range(1..=1)).expect("valid range")
+fn pinned<R: Runtime>(rt: &R) -> AdaptiveConcurrency {
+    AdaptiveConcurrency::new(rt, Adaptation::new().range(1..=1)).expect("valid range")
 }
 
 /// There is time for 200 of the 500 calls.

@@ -29,7 +29,7 @@ pub fn below<R: Runtime>(rt: &R, n: usize) -> usize {
     ((u128::from(rt.entropy()) * n as u128) >> 64) as usize
 }
 
-pub fn a_rate<R: Runtime>(rt: &R, per_second: u32, burst: u32) -> RateLimiter<R> {
+pub fn a_rate<R: Runtime>(rt: &R, per_second: u32, burst: u32) -> RateLimiter {
     let rate = Rate::per_second(per_second).expect("valid rate");
-    RateLimiter::with_runtime(rt, rate, burst).expect("valid burst")
+    RateLimiter::new(rt, rate, burst).expect("valid burst")
 }

@@ -17,8 +17,8 @@ use crate::limit::concurrency::a_rate;
 
 on_every_runtime!(seeds = 20; both_limits_hold);
 
-fn limiter<R: Runtime>(rt: &R, at_once: u32, rate: u32, burst: u32) -> ResourceLimiter<R> {
-    let concurrency = ConcurrencyLimiter::with_runtime(rt, at_once).expect("valid limit");
+fn limiter<R: Runtime>(rt: &R, at_once: u32, rate: u32, burst: u32) -> ResourceLimiter {
+    let concurrency = ConcurrencyLimiter::new(rt, at_once).expect("valid limit");
     let rate = a_rate(rt, rate, burst);
     ResourceLimiter::new(concurrency, rate)
 }
@@ -88,7 +88,7 @@ fn a_cancelled_waiter_consumes_nothing() {
 #[test]
 fn one_time_limit_covers_the_whole_wait() {
     Sim::run(0, |rt| async move {
-        let concurrency = ConcurrencyLimiter::with_runtime(&rt, 2).unwrap();
+        let concurrency = ConcurrencyLimiter::new(&rt, 2).unwrap();
         let patient = concurrency.clone().max_wait(ms(30)).unwrap();
         let rate = a_rate(&rt, 1, 4);
         let limiter = ResourceLimiter::new(patient, rate);

@@ -13,14 +13,14 @@ use mtaio_test::{WORKER, done_or_dropped, on_every_runtime, survives, watched};
 
 use crate::limit::rate::{at, ms, per_second};
 
-type Adaptive<R> = AdaptiveRateLimiter<String, R>;
+type Adaptive = AdaptiveRateLimiter<String>;
 
-fn adaptive<R: Runtime>(rt: &R) -> Adaptive<R> {
-    let limiter = Adaptive::with_runtime(rt).initial(per_second(100)).expect("valid settings");
+fn adaptive<R: Runtime>(rt: &R) -> Adaptive {
+    let limiter = Adaptive::new(rt).initial(per_second(100)).expect("valid settings");
     limiter.between(per_second(50), per_second(200)).expect("valid range")
 }
 
-fn hertz<R: Runtime>(limiter: &Adaptive<R>, id: &str, load: f64) -> f64 {
+fn hertz(limiter: &Adaptive, id: &str, load: f64) -> f64 {
     (limiter.adjust_rate(id, load).expect("valid load").to_hertz() * 1e3).round() / 1e3
 }
 
@@ -204,8 +204,7 @@ fn a_new_rate_applies_to_waiters_of_a_shared_budget() {
 fn a_higher_rate_shortens_only_that_resources_slot_in_a_shared_budget() {
     for (raised, expected) in [("database", 1_090..1_100), ("mail", 59_999..60_001)] {
         Sim::run(0, |rt| async move {
-            let limiter =
-                Adaptive::with_runtime(&rt).initial(Rate::per_minute(1).unwrap()).unwrap();
+            let limiter = Adaptive::new(&rt).initial(Rate::per_minute(1).unwrap()).unwrap();
             let limiter = limiter.rule(RateRule::aimd(per_second(10))).unwrap().one_budget();
             limiter.try_acquire("database").unwrap();
 
@@ -268,9 +267,8 @@ fn invalid_settings_are_rejected() {
             let refused = limiter().adjust_rate("x", load).unwrap_err();
             assert_eq!((refused.field(), refused.value()), ("load", load.to_string().as_str()));
         }
-        let field = |refused: Result<Adaptive<Sim>, mtaio::ConfigError>| {
-            refused.map(drop).unwrap_err().field()
-        };
+        let field =
+            |refused: Result<Adaptive, mtaio::ConfigError>| refused.map(drop).unwrap_err().field();
         assert_eq!(field(limiter().initial(per_second(10))), "initial");
         assert_eq!(field(limiter().between(per_second(2), per_second(1))), "min");
         assert_eq!(field(limiter().between(per_second(1), per_second(2))), "initial");
@@ -313,7 +311,7 @@ fn resources_do_not_pile_up() {
 /// All values are equal. Cloning one uses the limiter, and so does dropping one.
 struct Sly {
     is_known: Arc<AtomicBool>,
-    limiter: AdaptiveRateLimiter<Self, Sim>,
+    limiter: AdaptiveRateLimiter<Self>,
 }
 
 impl Clone for Sly {
@@ -347,7 +345,7 @@ impl Drop for Sly {
 fn a_key_that_is_not_needed_is_dropped_without_the_lock() {
     watched("a_key_that_is_not_needed", || {
         Sim::run(0, |rt| async move {
-            let limiter = AdaptiveRateLimiter::<Sly, Sim>::with_runtime(&rt);
+            let limiter = AdaptiveRateLimiter::<Sly>::new(&rt);
             let key = Sly { is_known: Arc::default(), limiter: limiter.clone() };
             limiter.try_acquire(&key).unwrap();
             assert_eq!(limiter.stats().resources, 1);

@@ -14,7 +14,7 @@ use crate::limit::rate::{at, limiter, ms, per_second};
 const DAY: Duration = Duration::from_secs(86_400);
 
 /// When `count` calls after an empty bucket are admitted, by `retry_after`.
-fn time_of(limiter: &RateLimiter<Sim>, start: Instant, count: u32) -> Duration {
+fn time_of(limiter: &RateLimiter, start: Instant, count: u32) -> Duration {
     let mut now = start;
     for _ in 0..count {
         while let Err(refused) = limiter.try_acquire_at(now) {

@@ -15,8 +15,8 @@ use mtaio_test::{WORKER, Wakes, done_or_dropped, on_every_runtime, poll_with, su
 
 use crate::limit::rate::{at, limiter, ms, per_second};
 
-fn keyed(rt: &Sim, rate: Rate, burst: u32) -> KeyedRateLimiter<u64, Sim> {
-    KeyedRateLimiter::with_runtime(rt, rate, burst).expect("valid burst")
+fn keyed(rt: &Sim, rate: Rate, burst: u32) -> KeyedRateLimiter<u64> {
+    KeyedRateLimiter::new(rt, rate, burst).expect("valid burst")
 }
 
 /// Each key behaves as an independent limiter.
@@ -91,7 +91,7 @@ fn keys_take_forty_bytes_each_at_most() {
         // All but a hundredth of the keys are idle. Look-ups of the active ones free their memory.
         let later = now + Duration::from_secs(86_400);
         let live = COUNT / 100;
-        let fresh = KeyedRateLimiter::<u64, _>::with_runtime(&rt, keyed.rate(), 1).unwrap();
+        let fresh = KeyedRateLimiter::<u64>::new(&rt, keyed.rate(), 1).unwrap();
         let needs = measure(|| {
             for key in 0..live {
                 assert!(fresh.try_acquire_at(&key, later).is_ok());
@@ -260,7 +260,7 @@ async fn waiters_never_exceed_the_rate<R: Runtime>(rt: R) {
 }
 
 /// Waiters that cancel in arrival order.
-fn fifty_give_up<R: Runtime>(keyed: &KeyedRateLimiter<u64, R>) {
+fn fifty_give_up(keyed: &KeyedRateLimiter<u64>) {
     let wakes = Wakes::new();
     let mut waiters: Vec<_> = (0..50).map(|_| Box::pin(keyed.acquire(&7))).collect();
     for waiter in &mut waiters {

@@ -34,7 +34,7 @@ async fn assert_admits_three<T>(rt: &Sim, acquire: impl AsyncFn() -> Result<T, A
     }
 }
 
-fn bounded(rt: &Sim) -> RateLimiter<Sim> {
+fn bounded(rt: &Sim) -> RateLimiter {
     limiter(rt, per_second(10), 1).max_wait(MAX_WAIT).expect("valid limit")
 }
 
@@ -89,7 +89,7 @@ fn it_bounds_an_adaptive_rate_whatever_is_set_later() {
 #[test]
 fn it_bounds_the_whole_wait_for_a_resource() {
     Sim::run(0, async |rt| {
-        let concurrency = ConcurrencyLimiter::with_runtime(&rt, 10).unwrap();
+        let concurrency = ConcurrencyLimiter::new(&rt, 10).unwrap();
         let limiter = ResourceLimiter::new(concurrency, bounded(&rt));
         assert_admits_three(&rt, async || limiter.acquire().await).await;
     });

@@ -36,6 +36,6 @@ fn per_second(count: u32) -> Rate {
     Rate::per_second(count).expect("valid rate")
 }
 
-fn limiter<R: Runtime>(rt: &R, rate: Rate, burst: u32) -> RateLimiter<R> {
-    RateLimiter::with_runtime(rt, rate, burst).expect("valid burst")
+fn limiter<R: Runtime>(rt: &R, rate: Rate, burst: u32) -> RateLimiter {
+    RateLimiter::new(rt, rate, burst).expect("valid burst")
 }

@@ -24,7 +24,7 @@ fn below(rt: &Sim, n: u32) -> u32 {
 #[derive(Clone)]
 struct Watched {
     rt: Sim,
-    limiter: RateLimiter<Sim>,
+    limiter: RateLimiter,
     ledger: Ledger,
 }
 
@@ -113,7 +113,7 @@ impl Wake for Noted {
 
 struct GivesBack<'a> {
     noted: Arc<Noted>,
-    _waits: Pin<Box<RateAcquire<'a, Sim>>>,
+    _waits: Pin<Box<RateAcquire<'a>>>,
 }
 
 impl Drop for GivesBack<'_> {

@@ -14,8 +14,8 @@ use crate::limit::rate::{at, ms};
 
 const LIMIT: u32 = 4;
 
-fn windows(rt: &Sim, window: Window) -> WindowLimiter<Sim> {
-    WindowLimiter::with_runtime(rt, window, LIMIT).expect("valid limit")
+fn windows(rt: &Sim, window: Window) -> WindowLimiter {
+    WindowLimiter::new(rt, window, LIMIT).expect("valid limit")
 }
 
 #[test]

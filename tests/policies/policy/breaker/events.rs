@@ -53,7 +53,7 @@ async fn a_listener_receives_every_state_change<R: Runtime>(rt: R) {
 #[test]
 fn a_listener_may_reenter_and_panic() {
     Sim::run(0, |rt| async move {
-        let own = Arc::new(OnceLock::<CircuitBreaker<DynRuntime>>::new());
+        let own = Arc::new(OnceLock::<CircuitBreaker>::new());
         let builder = builder(&rt, SMALL).listener({
             let own = Arc::clone(&own);
             move |event: &PolicyEvent| {

@@ -20,7 +20,7 @@ const AT_ONCE: RetryBuilder = Retry::constant(Duration::ZERO);
 async fn no_delay_needs_no_timer<R: Runtime>(rt: R) {
     let rt = Probe::new(&rt);
     let retry = AT_ONCE.max_attempts(100).any_error().build().expect("valid settings");
-    let policy = Policy::with_runtime(&rt).retry(retry.clone()).build().expect("valid settings");
+    let policy = Policy::builder(&rt).retry(retry.clone()).build().expect("valid settings");
     let asked = Retry::constant(ms(1)).max_attempts(100).classify(|()| Verdict::After(ms(0)));
     let asked = asked.build().expect("valid settings");
     let attempts = [

@@ -15,8 +15,8 @@ const ERROR_LATENCY: Duration = Duration::from_millis(5);
 pub struct Service {
     rt: Sim,
     profile: Arc<Mutex<Profile>>,
-    workers: ConcurrencyLimiter<Sim>,
-    quota: RateLimiter<Sim>,
+    workers: ConcurrencyLimiter,
+    quota: RateLimiter,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -71,8 +71,8 @@ impl Profile {
 impl Service {
     pub fn new(rt: &Sim, profile: Profile) -> Self {
         let rate = Rate::hertz(f64::from(profile.workers) / profile.mean.as_secs_f64());
-        let quota = RateLimiter::with_runtime(rt, rate.expect("valid rate"), profile.workers);
-        let workers = ConcurrencyLimiter::with_runtime(rt, profile.workers);
+        let quota = RateLimiter::new(rt, rate.expect("valid rate"), profile.workers);
+        let workers = ConcurrencyLimiter::new(rt, profile.workers);
         Self {
             rt: rt.clone(),
             profile: Arc::new(Mutex::new(profile)),

@@ -22,7 +22,7 @@ use crate::limit::concurrency::below;
 fn any_order_of_events_follows_the_model() {
     Sim::explore(Explore::new().seeds(0..2_000), |rt| async move {
         let limit = 1 + weight(&rt, 5);
-        let limiter = ConcurrencyLimiter::with_runtime(&rt, limit).unwrap();
+        let limiter = ConcurrencyLimiter::new(&rt, limit).unwrap();
         let mut story = Story {
             rt: rt.clone(),
             limiter: &limiter,
@@ -44,16 +44,16 @@ fn weight<R: Runtime>(rt: &R, n: usize) -> u32 {
     u32::try_from(below(rt, n)).expect("the number should fit")
 }
 
-type Limiter = ConcurrencyLimiter<Sim>;
+type Limiter = ConcurrencyLimiter;
 
 enum Guard<'a> {
-    Borrowed(Permit<'a, Sim>),
-    Owned(OwnedPermit<Sim>),
+    Borrowed(Permit<'a>),
+    Owned(OwnedPermit),
 }
 
 enum Acquire<'a> {
-    Borrowed(AcquirePermit<'a, Sim>),
-    Owned(AcquireOwnedPermit<Sim>),
+    Borrowed(AcquirePermit<'a>),
+    Owned(AcquireOwnedPermit),
 }
 
 /// An acquire that was pending.

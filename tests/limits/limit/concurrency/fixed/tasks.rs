@@ -18,7 +18,7 @@ on_every_runtime!(
 );
 
 async fn a_heavy_waiter_is_not_overtaken<R: Runtime>(rt: R) {
-    let limiter = ConcurrencyLimiter::with_runtime(&rt, 4).expect("valid limit");
+    let limiter = ConcurrencyLimiter::new(&rt, 4).expect("valid limit");
     let (one, two) = (limiter.acquire_many(1).await, limiter.acquire_many(2).await);
     let order = Arc::new(AtomicUsize::new(0));
     let mut tasks = Vec::new();
@@ -45,7 +45,7 @@ async fn a_heavy_waiter_is_not_overtaken<R: Runtime>(rt: R) {
 }
 
 async fn no_wait_exceeds_the_maximum<R: Runtime>(rt: R) {
-    let limiter = ConcurrencyLimiter::with_runtime(&rt, 1).expect("valid limit");
+    let limiter = ConcurrencyLimiter::new(&rt, 1).expect("valid limit");
     let held = limiter.acquire().await.expect("should be admitted");
     let patient = limiter.clone();
     let patient = rt.spawn(async move { patient.acquire().await.map(drop) });
@@ -60,7 +60,7 @@ async fn no_wait_exceeds_the_maximum<R: Runtime>(rt: R) {
 }
 
 async fn a_deadline_ends_the_wait<R: Runtime>(rt: R) {
-    let limiter = ConcurrencyLimiter::with_runtime(&rt, 3).expect("valid limit");
+    let limiter = ConcurrencyLimiter::new(&rt, 3).expect("valid limit");
     let held = limiter.acquire_many(2).await.expect("should be admitted");
     let heavy = rt.spawn({
         let (rt, limiter) = (rt.clone(), limiter.clone().max_wait(LONG).expect("valid duration"));
@@ -90,7 +90,7 @@ async fn a_deadline_ends_the_wait<R: Runtime>(rt: R) {
 }
 
 async fn an_owned_permit_can_move_to_another_task<R: Runtime>(rt: R) {
-    let limiter = ConcurrencyLimiter::with_runtime(&rt, 2).expect("valid limit");
+    let limiter = ConcurrencyLimiter::new(&rt, 2).expect("valid limit");
     let gate = Gate::default();
     let tasks: Vec<_> = (0..6)
         .map(|_| {
@@ -120,7 +120,7 @@ async fn an_owned_permit_can_move_to_another_task<R: Runtime>(rt: R) {
 fn no_permit_is_lost_or_created_wherever_callers_are_dropped() {
     const MOST: u32 = 5;
     survives(|rt| async move {
-        let limiter = ConcurrencyLimiter::with_runtime(&rt, 3).unwrap();
+        let limiter = ConcurrencyLimiter::new(&rt, 3).unwrap();
         let out = Arc::new(AtomicU64::new(0));
         let workers: Vec<_> = (0..6_u32)
             .map(|number| {

@@ -20,7 +20,7 @@ fn threads_never_exceed_the_limit_and_all_are_served() {
 }
 
 fn race(most: u32) {
-    let limiter = ConcurrencyLimiter::with_runtime(&Smol::global(), most).expect("valid limit");
+    let limiter = ConcurrencyLimiter::new(&Smol::global(), most).expect("valid limit");
     let impatient = limiter.clone().max_wait(ms(1)).expect("valid duration");
     let out = AtomicU64::new(0);
     let used = |weight: u32, turns: usize| {

@@ -16,7 +16,7 @@ use mtaio_test::{TimerCounter, Wakes, ms, panicking_waker, poll_with};
 fn a_thousand_waiters_share_one_timer() {
     Sim::run(0, |sim| async move {
         let rt = TimerCounter::new(&sim);
-        let limiter = ConcurrencyLimiter::with_runtime(&rt, 1).unwrap();
+        let limiter = ConcurrencyLimiter::new(&rt, 1).unwrap();
         let held = limiter.acquire().await.unwrap();
         assert_eq!(
             [rt.live(), rt.peak(), rt.times_set()],
@@ -52,7 +52,7 @@ fn a_thousand_waiters_share_one_timer() {
 fn a_waiter_that_is_served_in_time_needs_no_timer() {
     Sim::run(0, |sim| async move {
         let rt = TimerCounter::new(&sim);
-        let limiter = ConcurrencyLimiter::with_runtime(&rt, 1).unwrap();
+        let limiter = ConcurrencyLimiter::new(&rt, 1).unwrap();
         let waits = limiter.clone().max_wait(ms(100)).unwrap();
         let wakes = Wakes::new();
         for _ in 0..1_000 {
@@ -72,7 +72,7 @@ fn a_waiter_that_is_served_in_time_needs_no_timer() {
 #[test]
 fn other_waiters_time_out_even_if_the_first_was_leaked() {
     Sim::run(0, |rt| async move {
-        let limiter = ConcurrencyLimiter::with_runtime(&rt, 2).unwrap();
+        let limiter = ConcurrencyLimiter::new(&rt, 2).unwrap();
         let held = limiter.acquire_many(2).await.unwrap();
         let waits = limiter.clone().max_wait(ms(10)).unwrap();
         let wakes = [(); 3].map(|()| Wakes::new());
@@ -108,7 +108,7 @@ fn other_waiters_time_out_even_if_the_first_was_leaked() {
 fn dropping_the_limiter_leaves_nothing_behind() {
     // The simulation would report a leaked timer.
     Sim::run(0, |rt| async move {
-        let limiter = ConcurrencyLimiter::with_runtime(&rt, 1).unwrap();
+        let limiter = ConcurrencyLimiter::new(&rt, 1).unwrap();
         let waits = limiter.max_wait(ms(60_000)).unwrap();
         let held = waits.acquire_owned().await.unwrap();
         let wakes = Wakes::new();
@@ -121,7 +121,7 @@ fn dropping_the_limiter_leaves_nothing_behind() {
 /// A waker is user code: it may call back into the limiter, and so may its destructor.
 #[test]
 fn wakers_are_woken_and_dropped_outside_the_lock() {
-    struct Foreign(ConcurrencyLimiter<Sim>, Arc<AtomicUsize>);
+    struct Foreign(ConcurrencyLimiter, Arc<AtomicUsize>);
 
     impl Foreign {
         fn look(&self) {
@@ -145,12 +145,12 @@ fn wakers_are_woken_and_dropped_outside_the_lock() {
 
     mtaio_test::watched("a waker that comes back", || {
         Sim::run(0, |rt| async move {
-            let limiter = ConcurrencyLimiter::with_runtime(&rt, 1).unwrap();
+            let limiter = ConcurrencyLimiter::new(&rt, 1).unwrap();
             let waits = limiter.clone().max_wait(ms(10)).unwrap();
             let looks = Arc::new(AtomicUsize::new(0));
             let poll = |acquire: &mut Pin<Box<_>>| -> bool {
                 let waker = Waker::from(Arc::new(Foreign(limiter.clone(), Arc::clone(&looks))));
-                let acquire: &mut Pin<Box<mtaio::limit::AcquirePermit<'_, Sim>>> = acquire;
+                let acquire: &mut Pin<Box<mtaio::limit::AcquirePermit<'_>>> = acquire;
                 acquire.as_mut().poll(&mut Context::from_waker(&waker)).is_ready()
             };
             let held = limiter.try_acquire().unwrap();
@@ -175,7 +175,7 @@ fn wakers_are_woken_and_dropped_outside_the_lock() {
 #[test]
 fn a_panicking_waker_strands_no_waiter() {
     Sim::run(0, |rt| async move {
-        let limiter = ConcurrencyLimiter::with_runtime(&rt, 1).unwrap();
+        let limiter = ConcurrencyLimiter::new(&rt, 1).unwrap();
         let _held = limiter.try_acquire().unwrap();
         let waits = |millis| limiter.clone().max_wait(ms(millis)).unwrap();
         let (short, long) = (waits(10), waits(20));
