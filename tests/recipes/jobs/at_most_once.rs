@@ -3,7 +3,7 @@
 use super::simulated::{Current, Process, call, mtaio_redis, mtaio_tokio, net, simulate, sleep};
 use crate::support::{Fault, SECOND, Service};
 
-recipe!("docs/components/leases.md#at-most-once-work", send_report);
+recipe!("examples/recipes/lease_at_most_once.rs", send_report);
 
 const MAILER: Service = Service("mailer");
 

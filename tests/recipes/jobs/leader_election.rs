@@ -10,7 +10,7 @@ use super::simulated::{
 };
 use crate::support::{Fault, MINUTE, SECOND, Service, tracing_subscriber};
 
-recipe!("docs/components/leases.md#leader-election", send_invoices);
+recipe!("examples/recipes/lease_leader_election.rs", send_invoices);
 
 const MAILER: Service = Service("mailer");
 
