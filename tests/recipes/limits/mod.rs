@@ -5,6 +5,7 @@ mod bounded_concurrency;
 mod coarse_timers;
 mod per_client;
 mod per_host;
+mod plans;
 mod shared;
 mod turns;
 mod urgent_calls;

@@ -5,7 +5,7 @@ use tokio::time::sleep;
 
 use crate::support::MINUTE;
 
-recipe!("docs/components/limits.md#per-client-limits");
+recipe!("examples/recipes/limit_per_client.rs");
 
 #[tokio::test(start_paused = true)]
 async fn the_program_rejects_the_third_request() {

@@ -9,7 +9,7 @@ use crate::support::callers::{impatient, with_deadline};
 use crate::support::sweeps::{assert_survives_callers, assert_survives_overload, twice};
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/components/limits.md#limits-per-host-and-overall", post);
+recipe!("examples/recipes/limit_per_host.rs", post);
 
 /// All hosts whose names start with `bad`.
 const BAD: Service = Service("bad");

@@ -13,7 +13,7 @@ use mtaio_test::ms;
 use crate::support::sweeps::assert_survives_overload;
 use crate::support::{Capacity, SECOND, Service};
 
-recipe!("docs/components/shared_limits.md#usage");
+recipe!("examples/recipes/limit_shared.rs");
 
 const INSTANCES: [&str; 4] = ["one", "two", "three", "four"];
 

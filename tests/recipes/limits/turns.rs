@@ -12,7 +12,7 @@ use crate::support::sweeps::{assert_survives_callers, assert_survives_overload};
 use crate::support::tenants::{Condition, TENANTS, Traffic, in_turn, record};
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/components/limits.md#tenants-that-take-turns", execute);
+recipe!("examples/recipes/limit_tenant_turns.rs", execute);
 
 const DATABASE: Service = Service("database");
 const PERMITS: usize = 20;

@@ -11,7 +11,7 @@ use crate::support::callers::impatient;
 use crate::support::sweeps::{assert_survives_callers, assert_survives_overload, twice};
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/components/limits.md#urgent-calls-before-background-ones", execute);
+recipe!("examples/recipes/limit_urgent_calls.rs", execute);
 
 const DATABASE: Service = Service("database");
 const EXPORT: u64 = 0;

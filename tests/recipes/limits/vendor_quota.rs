@@ -11,7 +11,7 @@ use crate::support::callers::{leave, with_deadline};
 use crate::support::sweeps::{assert_survives_late_commits, twice};
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/components/limits.md#a-vendors-quota", post);
+recipe!("examples/recipes/limit_vendor_quota.rs", post);
 
 const VENDOR: Service = Service("vendor");
 
