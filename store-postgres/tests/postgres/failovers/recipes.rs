@@ -13,7 +13,7 @@ use mtaio_tokio::Tokio;
 use super::{Deployment, MIN_AGE, PATIENCE, POOL_SIZE, SECOND, Shop, demote, fill, start_server};
 
 mod with_sqlx {
-    include!("sqlx_recipe.rs");
+    include!("../../../../examples/recipes/postgres_sqlx_failover.rs");
 
     pub(super) fn pool(rt: &mtaio_tokio::Tokio, url: &str) -> sqlx::PgPool {
         let options = follow_primary(rt, crate::handler_pool::guides_options(rt));
@@ -23,21 +23,13 @@ mod with_sqlx {
 }
 
 mod with_deadpool {
-    include!("deadpool_recipe.rs");
+    include!("../../../../examples/recipes/postgres_deadpool_failover.rs");
 
     pub(super) fn pool(rt: &mtaio_tokio::Tokio, url: &str) -> deadpool_postgres::Pool {
         let config = url.parse().expect("valid URL");
         let manager = deadpool_postgres::Manager::new(config, tokio_postgres::NoTls);
         let builder = follow_primary(rt, deadpool_postgres::Pool::builder(manager));
         builder.max_size(super::POOL_SIZE as usize).build().expect("valid settings")
-    }
-}
-
-#[test]
-fn the_guide_shows_the_tested_code() {
-    let guide = include_str!("../../../../docs/jobs/postgres.md");
-    for program in [include_str!("sqlx_recipe.rs"), include_str!("deadpool_recipe.rs")] {
-        assert!(guide.contains(&format!("```rust\n{program}```")), "{program}");
     }
 }
 

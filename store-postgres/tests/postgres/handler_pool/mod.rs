@@ -7,18 +7,12 @@ use sqlx::PgPool;
 use crate::proxy::Proxy;
 use crate::server::Server;
 
-include!("guide_program.rs");
+include!("../../../../examples/recipes/postgres_sqlx_ping.rs");
 
 const PATIENCE: Duration = Duration::from_secs(120);
 
 pub(crate) fn guides_options(rt: &Tokio) -> PgPoolOptions {
     pool_options(rt)
-}
-
-#[test]
-fn the_guide_shows_the_tested_code() {
-    let guide = include_str!("../../../../docs/jobs/postgres.md");
-    assert!(guide.contains(include_str!("guide_program.rs")));
 }
 
 /// Returns a pool whose only connection has gone silent just before it was returned.

@@ -17,13 +17,7 @@ use super::{Payments, secs};
 use crate::proxy::Proxy;
 use crate::server::Server;
 
-include!("guide_program.rs");
-
-#[test]
-fn the_guide_shows_the_tested_code() {
-    let guide = include_str!("../../../../docs/jobs/postgres.md");
-    assert!(guide.contains(include_str!("guide_program.rs")));
-}
+include!("../../../../examples/recipes/postgres_node.rs");
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]

@@ -14,7 +14,7 @@ use super::{PATIENCE, builder, ms, until};
 use crate::server::{Server, sqlx_pool};
 
 mod guide {
-    include!("password_recipe.rs");
+    include!("../../../../examples/recipes/postgres_deadpool_password.rs");
 
     /// Returns a pool and a listener, and a function that gives them another URL.
     pub(super) fn open(
@@ -31,12 +31,6 @@ const REQUIRE_PASSWORD: &str = "
     host all app 127.0.0.1/32 password
     host all all 127.0.0.1/32 trust
 ";
-
-#[test]
-fn the_guide_shows_the_tested_code() {
-    let guide = include_str!("../../../../docs/jobs/postgres.md");
-    assert!(guide.contains(include_str!("password_recipe.rs")));
-}
 
 /// A server whose role `app` has the password `old`.
 struct Database {

@@ -1,3 +1,11 @@
+// Makes your handlers' sqlx pool follow the primary after a failover. The check replaces a
+// connection if the server is silent, or if the server is read-only and the connection is 5 s old.
+// Reads keep working meanwhile. Pass the options of postgres_sqlx_ping.rs through this function.
+//
+// Don't use the check on a pool for a read replica, which would then reconnect every 5 s. In
+// transaction mode, PgBouncer keeps its own connections to the former primary, so send it
+// `RECONNECT`. `target_session_attrs` is no substitute: sqlx ignores it.
+
 use std::time::Duration;
 
 use mtaio::time::timeout;

@@ -1,3 +1,6 @@
+// Keeps idempotency keys and claims in PostgreSQL. It needs `http`, `mtaio-http` and sqlx. Give
+// your own queries another pool, since they could keep this one jammed after an outage.
+
 use http::request::Parts;
 use mtaio::Runtime;
 use mtaio::lease::Once;

@@ -1,3 +1,10 @@
+// Keeps your handlers' sqlx pool working after the server has vanished, as in a failover. When a
+// connection returns to its pool, sqlx pings it without a timeout. Those pings then hang for about
+// 15 minutes, and the pool can't replace the connections meanwhile.
+//
+// The timeout covers only returned connections. For queries in progress, give the queue a `timeout`
+// too.
+
 use std::time::Duration;
 
 use mtaio::time::timeout;

@@ -1,3 +1,14 @@
+// Makes your handlers' pool of deadpool-postgres 0.15 follow the primary after a failover. The
+// check replaces a connection if the server is silent, or if the server is read-only and the
+// connection is 5 s old. Reads keep working meanwhile.
+//
+// The check adds a round trip. deadpool tries every idle connection before it opens one. If the
+// server has vanished, a lone caller waits 1 s for each.
+//
+// Don't use the check on a pool for a read replica, which would then reconnect every 5 s. In
+// transaction mode, PgBouncer keeps its own connections to the former primary, so send it
+// `RECONNECT`. `target_session_attrs` is no substitute: tokio-postgres checks only new connections.
+
 use std::time::Duration;
 
 use deadpool_postgres::{Hook, HookError, PoolBuilder};

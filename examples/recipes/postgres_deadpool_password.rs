@@ -1,3 +1,8 @@
+// Lets deadpool-postgres follow a new password. A pool keeps its first password. So does
+// `listen_with((config, NoTls))`, whose wakeups then never return after a disconnect. So give both
+// pools and the listener a shared login. It needs the `deadpool-postgres-0_15` feature of
+// `mtaio-postgres`.
+
 use std::pin::Pin;
 
 use deadpool_postgres::tokio_postgres::{Client, Config, Error, NoTls};
