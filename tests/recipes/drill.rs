@@ -6,7 +6,7 @@ use mtaio::cache::TtlCacheBuilder;
 
 use crate::support::{MINUTE, SECOND};
 
-recipe!("docs/testing/testing.md#an-outage-drill");
+recipe!("examples/recipes/testing_outage_drill.rs");
 
 async fn drill_a_busy_key(prices: TtlCacheBuilder<u64, ()>) {
     let supplier = Outage::new();

@@ -115,3 +115,8 @@ program!(limit_shared, "no_run");
 program!(lease_leader_election, "no_run");
 program!(lease_at_most_once, "no_run");
 program!(limit_plans);
+program!(testing_log_replay, "test_harness");
+program!(testing_outage_drill, "test_harness");
+program!(testing_overload, "test_harness");
+program!(testing_tokio_host, "test_harness");
+program!(testing_bad_network, "test_harness");

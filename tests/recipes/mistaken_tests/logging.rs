@@ -9,7 +9,7 @@ use mtaio_test::process::this_binary;
 use super::world::secs;
 
 mod page {
-    recipe!("docs/testing/testing.md#logging-a-failing-run");
+    recipe!("examples/recipes/testing_log_replay.rs");
 
     pub(super) fn log(sim: &Sim) -> Option<impl Sized + use<>> {
         log_replay(sim)
