@@ -7,9 +7,15 @@ use super::{page, read, root};
 /// The row of the job benchmarks that divides the first figure above it by each of the others.
 const FIRST_COLUMN_RATIOS: &str = "first column ÷ this, and the range of the rounds";
 
+/// The guide's page, and the further results beside the benchmarks.
+fn results() -> String {
+    let further = ["bench/README.md", "bench/jobs.md"].map(|path| read(&root().join(path)));
+    format!("{}\n{}", page("benchmarks"), further.join("\n"))
+}
+
 #[test]
 fn the_readme_has_the_ratios_of_benchmarks() {
-    let pages = page("benchmarks") + &page("job_benchmarks");
+    let pages = results();
     let mut measured = Vec::new();
     for row in rows(&pages) {
         measured.extend(row.cell("CPU ratio").into_iter().flat_map(numbers));
@@ -30,7 +36,7 @@ fn the_readme_has_the_ratios_of_benchmarks() {
 
 #[test]
 fn each_ratio_is_within_its_range_and_near_the_quotient_of_its_figures() {
-    let pages = page("benchmarks") + &page("job_benchmarks");
+    let pages = results();
     let rows = rows(&pages);
     let readers = [times, job_results, fleets, consumers, speedups, servers];
 

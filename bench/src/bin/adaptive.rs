@@ -1,6 +1,6 @@
 //! Compares concurrency limits in front of a real PostgreSQL with a small pool.
 //!
-//! It prints a table in Markdown. `docs/reference/benchmarks.md` describes the method.
+//! It prints a table in Markdown. `bench/README.md` describes the method.
 
 #![allow(clippy::disallowed_methods, reason = "it measures by the real clock")]
 

@@ -1,6 +1,6 @@
 //! Measures what several instances with many kinds of jobs cost their server.
 //!
-//! `docs/reference/job_benchmarks.md` describes the method.
+//! `bench/jobs.md` describes the method.
 
 #![allow(clippy::disallowed_methods, reason = "it measures by the real clock")]
 

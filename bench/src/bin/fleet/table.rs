@@ -1,4 +1,4 @@
-//! Prints the results as rows of `docs/reference/job_benchmarks.md`.
+//! Prints the results as rows of `bench/jobs.md`.
 
 use mtaio_bench::measure::{Number, median, print_header};
 

@@ -1,6 +1,6 @@
 //! Measures job queues on every store, and prints a table in Markdown.
 //!
-//! `docs/reference/job_benchmarks.md` describes the method. It runs on Linux, and needs `redis-server` and PostgreSQL.
+//! `bench/jobs.md` describes the method. It runs on Linux, and needs `redis-server` and PostgreSQL.
 
 #![allow(clippy::disallowed_methods, reason = "it measures by the real clock")]
 

@@ -1,7 +1,7 @@
 //! Measures what a call costs PostgreSQL while an old snapshot, such as a backup's, keeps every old
 //! version of a row. It prints a table in Markdown.
 //!
-//! `docs/reference/job_benchmarks.md` describes the method. It runs on Linux, and needs PostgreSQL
+//! `bench/jobs.md` describes the method. It runs on Linux, and needs PostgreSQL
 //! with `pg_stat_statements`.
 
 #![allow(clippy::disallowed_methods, reason = "it measures by the real clock")]
