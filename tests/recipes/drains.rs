@@ -8,7 +8,7 @@ use crate::pages::{Page, ROOT};
 /// Docker's grace period is 10 s, and the process needs a moment to release its work and exit.
 const MAX_DRAIN: Duration = Duration::from_secs(9);
 
-/// This program waits for replies of several minutes, so its page must say how to get that much time.
+/// This program waits for replies of several minutes, so it must say how to get that much time.
 const LONG_DRAIN: &str = "examples/recipes/streaming_drain.rs";
 
 /// The methods whose last argument limits a drain.
@@ -51,7 +51,7 @@ fn a_limit_is_found_in_an_argument_a_constant_or_a_variable() {
     assert_eq!(drain_limits(code), [1, 2, 3].map(Duration::from_secs));
 }
 
-/// The pages of the guide, and the READMEs of the repository and its crates.
+/// The pages and recipes of the guide, and the READMEs of the repository and its crates.
 fn pages() -> Vec<String> {
     let names = |folder: &str| {
         let entries = Path::new(ROOT).join(folder).read_dir().into_iter().flatten();
@@ -64,6 +64,7 @@ fn pages() -> Vec<String> {
         paths.extend(names(&folder).iter().map(|name| format!("{folder}/{name}")));
     }
     paths.retain(|path| path.ends_with(".md") && Path::new(ROOT).join(path).is_file());
+    paths.extend(names("examples/recipes").iter().map(|name| format!("examples/recipes/{name}")));
     paths
 }
 
