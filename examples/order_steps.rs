@@ -7,7 +7,7 @@
 
 mod common;
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -28,7 +28,7 @@ impl JobKind for Order {
 async fn fulfill(order: Job<Order>, shop: Arc<Shop>) -> Result<()> {
     // Stored first, so that `undo` can find a charge even if a crash interrupts its step.
     let reference = order.step("reference", async |_| anyhow::Ok(order.id().to_owned())).await?;
-    order.step("charge", |_| shop.call("charged", &reference)).await?;
+    order.step("charge", |_| charge_once(&shop, &reference)).await?;
 
     // A sleeping job holds no worker. It then starts from the top, and skips the steps above.
     order.sleep("cooling-off", Duration::from_secs(86_400)).await?;
@@ -37,32 +37,50 @@ async fn fulfill(order: Job<Order>, shop: Arc<Shop>) -> Result<()> {
         println!("  {reference}: the piano is sold out, so the order cancels itself");
         bail!(JobError::Cancelled);
     }
-    Ok(order.step("ship", |_| shop.call("shipped", &reference)).await?)
+    Ok(order.step("ship", |step| shop.call("shipped", &reference, step.idempotency_key())).await?)
+}
+
+/// Providers forget idempotency keys within about a day, and replay a decline until then. So this
+/// asks first, and makes its key from the number of declines.
+async fn charge_once(shop: &Shop, reference: &str) -> Result<()> {
+    let earlier = shop.charges_of(reference);
+    if earlier.iter().any(|is_paid| *is_paid) {
+        return Ok(());
+    }
+    shop.call("charged", reference, format!("{reference}/{}", earlier.len())).await
 }
 
 async fn undo(order: Job<Order>, shop: Arc<Shop>) -> Result<()> {
     let Some(reference) = order.stored::<String>("reference")? else { return Ok(()) };
-    if shop.has("charged", &reference) && !shop.has("shipped", &reference) {
-        order.step("refund", |_| shop.call("refunded", &reference)).await?;
+    let is_settled = shop.has("shipped", &reference) || shop.has("refunded", &reference);
+    if shop.has("charged", &reference) && !is_settled {
+        order
+            .step("refund", |step| shop.call("refunded", &reference, step.idempotency_key()))
+            .await?;
     }
     Ok(())
 }
 
-/// Stands in for a payment provider and a warehouse. A step can run twice, so they ignore a repeated
-/// call. Pass `step.idempotency_key()` to a real service for that.
+/// Stands in for a payment provider and a warehouse. A step can run twice, so they ignore a call
+/// whose idempotency key they know.
 #[derive(Default)]
-struct Shop(Mutex<BTreeSet<String>>);
+struct Shop(Mutex<BTreeMap<String, String>>);
 
 impl Shop {
-    async fn call(&self, action: &str, reference: &str) -> Result<()> {
-        if self.0.lock().insert(format!("{reference}: {action}")) {
+    async fn call(&self, action: &str, reference: &str, key: String) -> Result<()> {
+        if self.0.lock().insert(key, format!("{reference}: {action}")).is_none() {
             println!("  {reference}: {action}");
         }
         Ok(())
     }
 
+    /// Returns whether each charge was paid or declined. This shop declines none.
+    fn charges_of(&self, reference: &str) -> Vec<bool> {
+        Vec::from_iter(self.has("charged", reference).then_some(true))
+    }
+
     fn has(&self, action: &str, reference: &str) -> bool {
-        self.0.lock().contains(&format!("{reference}: {action}"))
+        self.0.lock().values().any(|call| *call == format!("{reference}: {action}"))
     }
 }
 

@@ -7,7 +7,8 @@ use super::simulated::{HOUR, call, mtaio_jobs, net, sim, simulate, sleep, store}
 use crate::support::{Fault, MINUTE, SECOND, Service};
 
 recipe!(
-    "docs/jobs/durable_steps.md#undoing-an-order",
+    "examples/recipes/steps_undo.rs",
+    charges_of,
     charge,
     refund_if_charged,
     ship,
@@ -27,6 +28,15 @@ impl App {
 
     async fn has_shipped(&self, _reference: &str) -> Result<bool> {
         call(LOOKUPS, 0).await.map(|()| !SHIPMENTS.succeeded().is_empty())
+    }
+
+    async fn charges_of(&self, reference: &str) -> Result<Vec<bool>> {
+        Ok(CHARGES
+            .succeeded()
+            .iter()
+            .filter(|key| **key == number(reference))
+            .map(|_| true)
+            .collect())
     }
 
     async fn charge(&self, _reference: &str, key: String) -> Result<()> {
@@ -129,7 +139,7 @@ fn the_undo_follows_a_late_charge_unless_that_has_timed_out() {
 }
 
 #[test]
-fn a_charge_that_a_stall_interrupts_is_retried_with_its_key_and_not_refunded() {
+fn a_charge_that_a_stall_interrupts_is_found_and_neither_repeated_nor_refunded() {
     simulate(async || {
         let host = net().host("worker");
         let jobs = jobs(&host, store())?;
@@ -143,8 +153,7 @@ fn a_charge_that_a_stall_interrupts_is_retried_with_its_key_and_not_refunded() {
             host.stall(5 * MINUTE);
             sleep(HOUR + 10 * MINUTE).await;
 
-            let keys = CHARGES.called().split_off(call - 1);
-            assert_eq!(keys, [keys[0]; 2]);
+            assert_eq!(CHARGES.called().len(), order);
             assert_eq!(SHIPMENTS.called().len(), order);
             assert_eq!(jobs.queue::<Order>()?.status(&id).await?.state, JobState::Succeeded);
         }
