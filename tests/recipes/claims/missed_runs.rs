@@ -1,4 +1,4 @@
-//! What a schedule does about the runs that it has missed, according to "Job schedules".
+//! What a schedule does about the runs that it has missed, according to "Jobs".
 //!
 //! An outage is a step of all wall clocks, since an idle connection would send days of pings.
 

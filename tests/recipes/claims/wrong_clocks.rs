@@ -1,4 +1,4 @@
-//! Clocks that are ahead, according to "Job operations", "Job schedules" and "Leases".
+//! Clocks that are ahead, according to "Job operations", "Jobs" and "Leases".
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};

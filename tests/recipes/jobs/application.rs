@@ -3,7 +3,7 @@
 use super::simulated::{Open, Process, call, file, mtaio_jobs, mtaio_tokio, sim, simulate, sleep};
 use crate::support::{Fault, MINUTE, SECOND, Service, tracing_subscriber};
 
-recipe!("docs/jobs/jobs.md#an-application", send);
+recipe!("examples/recipes/jobs_service.rs", send);
 
 const MAILER: Service = Service("mailer");
 const WELCOME: u64 = 0;

@@ -8,7 +8,7 @@ use super::simulated::{call, net, sim, simulate, sleep, store};
 use crate::support::sweeps::twice;
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service};
 
-recipe!("docs/jobs/jobs_features.md#status-and-control", write_page);
+recipe!("examples/recipes/jobs_progress.rs", write_page);
 
 const STORAGE: Service = Service("storage");
 

@@ -2,7 +2,9 @@
 
 mod application;
 mod at_most_once;
+mod debounce;
 mod export;
+mod first_job;
 mod first_steps;
 mod leader_election;
 mod lock;

@@ -6,7 +6,7 @@ use mtaio_jobs::{JobState, JobsBuilder};
 use super::simulated::{assert_at_least_once, call, net, sim, simulate, sleep, store};
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service};
 
-recipe!("docs/jobs/jobs_recipes.md#sending-a-newsletter");
+recipe!("examples/recipes/jobs_newsletter.rs");
 
 const MAILER: Service = Service("mailer");
 

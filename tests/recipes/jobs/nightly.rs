@@ -7,7 +7,7 @@ use super::simulated::{
 };
 use crate::support::{Fault, MINUTE, Service, tracing_subscriber};
 
-recipe!("docs/jobs/jobs_schedules.md#a-nightly-job", write);
+recipe!("examples/recipes/jobs_nightly.rs", write);
 
 const DATABASE: Service = Service("database");
 

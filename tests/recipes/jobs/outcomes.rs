@@ -11,7 +11,7 @@ use mtaio_sim::net::Host;
 use super::simulated::{call, net, sim, simulate, sleep, store};
 use crate::support::{Fault, MINUTE, SECOND, Service};
 
-recipe!("docs/jobs/jobs_recipes.md#recording-each-jobs-outcome", post);
+recipe!("examples/recipes/jobs_outcomes.rs", post);
 
 /// Its errors contain NUL, as those that quote a response can.
 const RECEIVER: Service = Service("\0 receiver");

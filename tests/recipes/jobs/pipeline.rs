@@ -8,7 +8,7 @@ use super::simulated::{
 };
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, tracing_subscriber};
 
-recipe!("docs/jobs/jobs_features.md#pipelines", fetch, store);
+recipe!("examples/recipes/jobs_pipeline.rs", fetch, store);
 
 const ORIGIN: Service = Service("origin");
 const STORAGE: Service = Service("storage");

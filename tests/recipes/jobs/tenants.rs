@@ -6,7 +6,7 @@ use mtaio_jobs::{JobState, RunReport};
 use super::simulated::{HOUR, call, net, sim, simulate, sleep, store};
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service};
 
-recipe!("docs/jobs/jobs_features.md#concurrency-and-rate-limits");
+recipe!("examples/recipes/jobs_tenants.rs");
 
 const BUSY: Service = Service("busy");
 const HEALTHY: Service = Service("healthy");

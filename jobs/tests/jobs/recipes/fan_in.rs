@@ -8,7 +8,7 @@ use mtaio_test::scaled;
 use super::{simulate, up_to};
 use crate::support::simulated::secs;
 
-include!("fan_in_recipe.rs");
+include!("../../../../examples/recipes/jobs_fan_in.rs");
 
 const REMEMBER: Duration = Duration::from_secs(100);
 

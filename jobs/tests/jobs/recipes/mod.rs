@@ -49,9 +49,7 @@ fn simulate<T: Send + 'static>(
 }
 
 #[test]
-fn the_guide_shows_the_tested_code() {
-    let guide = include_str!("../../../../docs/jobs/jobs_recipes.md");
-    assert!(guide.contains(include_str!("webhook_recipe.rs")));
-    assert!(guide.contains(include_str!("fan_in_recipe.rs")));
-    assert!(guide.contains(include_str!("invalidation_recipe.rs")));
+fn the_recipe_has_the_tested_invalidation_job() {
+    let recipe = include_str!("../../../../examples/recipes/jobs_invalidate_cache.rs");
+    assert!(recipe.contains(include_str!("invalidation_recipe.rs")));
 }

@@ -9,7 +9,7 @@ use mtaio_test::scaled;
 use super::{simulate, up_to};
 use crate::support::simulated::secs;
 
-include!("webhook_recipe.rs");
+include!("../../../../examples/recipes/jobs_wait_for_webhook.rs");
 
 const WINDOW: Duration = Duration::from_secs(100);
 const COOLING_OFF: Duration = Duration::from_secs(60);

@@ -12,17 +12,11 @@ use super::{PATIENCE, Setup, store, until};
 use crate::process::Process;
 use crate::server::sqlx_pool;
 
-include!("invalidation_recipe.rs");
+include!("../../../../examples/recipes/jobs_invalidate_cache.rs");
 
 const URL: &str = "MTAIO_TEST_WRITER_URL";
 const SCHEMA: &str = "MTAIO_TEST_WRITER_SCHEMA";
 const HOUR: Duration = Duration::from_secs(3_600);
-
-#[test]
-fn the_guide_shows_the_tested_code() {
-    let guide = include_str!("../../../../docs/jobs/jobs_recipes.md");
-    assert!(guide.contains(include_str!("invalidation_recipe.rs")));
-}
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]

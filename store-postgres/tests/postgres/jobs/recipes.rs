@@ -6,15 +6,9 @@ use parking_lot::Mutex;
 
 use super::{PATIENCE, Setup};
 
-include!("webhook_recipe.rs");
+include!("../../../../examples/recipes/jobs_settle_in_postgres.rs");
 
 const DAY: Duration = Duration::from_secs(86_400);
-
-#[test]
-fn the_guide_shows_the_tested_code() {
-    let guide = include_str!("../../../../docs/jobs/jobs_recipes.md");
-    assert!(guide.contains(include_str!("webhook_recipe.rs")));
-}
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]

@@ -1,0 +1,47 @@
+// A report at 03:00 every night, which one of several instances writes. It needs `serde`,
+// `tracing-subscriber`, `mtaio-jobs` with `schedule`, `mtaio-redis` with `jobs`, and `mtaio-tokio`
+// with `net` and `signal`.
+
+use std::time::{Duration, SystemTime};
+
+use mtaio::CancellationToken;
+use mtaio_jobs::{Job, JobKind, Jobs, Overlap};
+use mtaio_redis::RedisNode;
+use mtaio_redis::jobs::RedisJobs;
+use mtaio_tokio::{Tokio, shutdown_signal};
+use serde::{Deserialize, Serialize};
+
+#[derive(Serialize, Deserialize)]
+struct Report {
+    until: SystemTime,
+}
+
+impl JobKind for Report {
+    const NAME: &str = "report";
+}
+
+async fn write(report: Job<Report>, _context: ()) -> anyhow::Result<()> {
+    println!("until {:?}", report.until); // Your idempotent work.
+    Ok(())
+}
+
+#[tokio::main]
+async fn main() -> anyhow::Result<()> {
+    tracing_subscriber::fmt::init(); // Logs failed attempts and dead jobs.
+    let rt = Tokio::current()?;
+    let node = RedisNode::builder("redis://localhost".parse()?).connect(&rt)?;
+    let jobs = Jobs::builder(&rt, RedisJobs::new(&node)).register(write).build()?;
+    let stop = CancellationToken::new();
+    stop.cancel_on(&rt, shutdown_signal()?);
+
+    // At 03:00 Berlin time, until the workers begin to shut down.
+    let nightly = jobs
+        .schedule("0 3 * * *", |time| Report { until: time })?
+        .time_zone("Europe/Berlin")
+        // Only the latest report matters. If each run has its own work, as in billing, use `Queue`.
+        .overlap(Overlap::Skip)
+        .timeout(Duration::from_secs(3_600));
+    let workers = jobs.workers(4, ()).schedule(nightly);
+    workers.until(&stop).drain_within(Duration::from_secs(8)).await.into_result()?;
+    Ok(())
+}
