@@ -6,11 +6,12 @@ use std::io;
 
 use allocation_counter::measure;
 use mtaio::event::Topics;
+use mtaio::limit::{KeyedRateLimiter, Rate};
 use mtaio::monitor::{Collection, HistogramOptions, Registry};
 use mtaio::policy::Endpoints;
 use mtaio::queue::Overflow;
 use mtaio::settings::{ServiceSettings, SettingsFile};
-use mtaio::{EventEmitter, RuntimeExt, TaskExecutor, with_causes};
+use mtaio::{EventEmitter, Runtime, RuntimeExt, TaskExecutor, with_causes};
 use mtaio_sim::Sim;
 use mtaio_test::log::{Recorder, set_subscriber};
 use mtaio_test::{TempDir, block_on, ms};
@@ -63,6 +64,34 @@ fn the_deepest_pattern_matches_a_topic_of_any_depth() {
 
 fn long(number: usize) -> String {
     format!("{}{number}", "v".repeat(8_000))
+}
+
+#[test]
+fn a_keyed_rate_limiter_does_not_store_long_keys() {
+    Sim::run(0, async |rt| {
+        let users = KeyedRateLimiter::<String>::new(&rt, Rate::per_second(1).unwrap(), 1).unwrap();
+
+        let used = measure(|| (0..1_000).for_each(|user| users.try_acquire(&long(user)).unwrap()));
+        assert!(used.bytes_max < 1_000 * 100, "{used:?}");
+        assert_eq!(users.stats().keys, 1_000);
+        assert!(users.try_acquire(&long(0)).is_err());
+
+        users.refund(&long(1), 1);
+        assert!(users.remove(&long(2)));
+        assert!([1, 2].iter().all(|user| users.try_acquire(&long(*user)).is_ok()));
+
+        let start = rt.now();
+        users.pause_until(&long(3), start + ms(5_000));
+        users.acquire(&long(4)).await.unwrap();
+        assert_eq!(rt.now() - start, ms(1_000));
+        assert!(users.try_acquire(&long(3)).is_err());
+
+        for _ in 0..60 {
+            rt.sleep(ms(1_000)).await;
+            users.try_acquire("short").unwrap();
+        }
+        assert_eq!(users.stats().keys, 1, "long keys should be evicted too");
+    });
 }
 
 #[test]
