@@ -7,7 +7,7 @@ use mtaio_test::ms;
 use super::deploy::{Client, SIGNAL, deploy, mtaio_tokio, pass, tokio};
 use crate::support::{Capacity, Fault, SECOND, Service};
 
-recipe!("docs/components/shutdown.md#draining-a-server", place_order);
+recipe!("examples/recipes/shutdown_server.rs", place_order);
 
 const SHOP: Service = Service("shop");
 

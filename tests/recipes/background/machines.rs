@@ -7,7 +7,7 @@ use crate::support::sweeps::assert_survives_late_commits;
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
 recipe!(
-    "docs/components/shutdown.md#cleaning-up-after-a-cancelled-request",
+    "examples/recipes/shutdown_cancelled_request.rs",
     create_machine,
     delete_machine,
     run_tests,

@@ -8,7 +8,7 @@ use crate::support::sweeps::{
 };
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/components/shutdown.md#finishing-work-after-a-client-disconnects", charge, record);
+recipe!("examples/recipes/shutdown_disconnect.rs", charge, record);
 
 const PROVIDER: Service = Service("provider");
 const DATABASE: Service = Service("database");

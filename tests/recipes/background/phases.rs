@@ -5,7 +5,7 @@ use mtaio_test::ms;
 use super::deploy::{Client, SIGNAL, deploy, mtaio_tokio, pass, tokio};
 use crate::support::{Capacity, Fault, SECOND, Service};
 
-recipe!("docs/components/shutdown.md#stopping-in-phases", fulfill);
+recipe!("examples/recipes/shutdown_phases.rs", fulfill);
 
 const WAREHOUSE: Service = Service("warehouse");
 

@@ -5,7 +5,7 @@ use tokio::time::sleep;
 use crate::support::callers::with_deadline;
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/components/supervision.md#fixed-schedules-and-runs-on-demand", sync_stock);
+recipe!("examples/recipes/supervisor_fixed_rate.rs", sync_stock);
 
 const WAREHOUSE: Service = Service("warehouse");
 

@@ -5,7 +5,7 @@ use tokio::time::Instant;
 
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/components/supervision.md#tasks-that-watch-a-tokio-token", serve, work);
+recipe!("examples/recipes/supervisor_tokio_token.rs", serve, work);
 
 const LISTENER: Service = Service("listener");
 const QUEUE: Service = Service("queue");

@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/components/supervision.md#a-queue-worker", next_order, ship, fetch_prices);
+recipe!("examples/recipes/supervisor_queue_worker.rs", next_order, ship, fetch_prices);
 
 const WAREHOUSE: Service = Service("warehouse");
 const QUEUE: Service = Service("queue");
