@@ -1,5 +1,5 @@
-//! Compiles the program on the guide's Brokers page, which needs async-nats.
+//! Compiles the guide's recipe for NATS, which needs async-nats.
 
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/components/brokers.md")]
-struct Brokers;
+#[doc = concat!("```rust,no_run\n", include_str!("../recipes/broker_nats.rs"), "```")]
+struct BrokerNats;

@@ -8,6 +8,24 @@ use crate::pipeline::serving::source::Failure;
 /// RabbitMQ or SQS.
 ///
 /// Pass it to [`BrokerSource`](crate::pipeline::BrokerSource), which has an example.
+///
+/// # What to implement
+///
+/// The first five rows are the variants of [`Reply`]. The column for SQS is untested.
+///
+/// | | NATS JetStream | RabbitMQ | SQS |
+/// | --- | --- | --- | --- |
+/// | `Done` | `Ack` | ack | `DeleteMessage` |
+/// | `Working`, which renews the lease | `Progress` | never sent | `ChangeMessageVisibility` to the lease |
+/// | `Retry(delay)` | `Nak(Some(delay))` | publish a copy with a TTL to a retry queue, then ack. The expired copy returns to the original queue | `ChangeMessageVisibility` to the delay |
+/// | `Dead(failure)` | publish a dead letter, then `Term` | publish a dead letter, then ack | send a dead letter, then `DeleteMessage` |
+/// | `Release`, for an unprocessed message | `Nak(None)` | reject with requeue | `ChangeMessageVisibility` to 0 |
+/// | `attempt` | `delivered` | your own header plus `x-delivery-count` | `ApproximateReceiveCount` |
+/// | `lease` | `ack_wait` | none | the visibility timeout |
+/// | `fetch(max)` | a pull request, within the consumer's `max_batch`, `max_bytes` and `max_expires` | read from the consumer | `ReceiveMessage` for `max.min(10)` |
+///
+/// Wait for the broker to confirm a copy before you remove the original. A failure's text can quote
+/// the payload, so truncate it before you put it in a header.
 #[doc(alias = "NATS", alias = "JetStream", alias = "RabbitMQ", alias = "AMQP", alias = "SQS")]
 pub trait Broker: Send + Sync + 'static {
     /// One delivery of a message, with whatever [`reply`](Self::reply) needs to identify it. The

@@ -5,7 +5,7 @@ mod async_nats;
 use self::async_nats::{DEAD_LETTERS, SERVER, acknowledged, publish};
 use crate::support::{Capacity, Fault, Service, finish};
 
-recipe!("docs/components/brokers.md#a-consumer-for-nats-jetstream", bill);
+recipe!("examples/recipes/broker_nats.rs", bill);
 
 const BANK: Service = Service("bank");
 

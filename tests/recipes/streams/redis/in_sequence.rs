@@ -7,7 +7,7 @@ use crate::jobs::simulated::{Current, Process, mtaio_redis, mtaio_tokio, simulat
 use crate::support::tenants::{self, Condition, Outcome, TENANTS, Traffic};
 use crate::support::{Capacity, Fault, MINUTE, SECOND};
 
-recipe!("docs/components/redis_streams.md#each-customers-orders-in-sequence", bill);
+recipe!("examples/recipes/stream_in_sequence.rs", bill);
 
 async fn bill(order: Order) -> anyhow::Result<()> {
     charge(&order.customer, order.cents).await

@@ -10,10 +10,10 @@ use crate::jobs::simulated::{call, sim, simulate, sleep};
 use crate::support::tenants::{self, Condition, Outcome, TENANTS, Traffic};
 use crate::support::{Fault, MINUTE, SECOND, Service};
 
-recipe!("docs/components/redis_streams.md#a-log-shipper", post);
+recipe!("examples/recipes/stream_log_shipper.rs", post);
 
 mod patient {
-    recipe!("docs/components/redis_streams.md#one-tenants-outage");
+    recipe!("examples/recipes/stream_tenant_outage.rs");
 
     pub(super) fn consumer(node: &RedisNode) -> Result<Consumer, ConfigError> {
         logs(&super::sim(), node)

@@ -5,7 +5,7 @@ use crate::jobs::simulated::{Current, Process, mtaio_redis, mtaio_tokio, simulat
 use crate::support::tenants::{self, Condition, Outcome, TENANTS, Traffic};
 use crate::support::{Fault, MINUTE, SECOND};
 
-recipe!("docs/components/redis_streams.md#a-worker", bill);
+recipe!("docs/components/brokers.md#a-worker", bill);
 
 async fn bill(order: Entry) -> anyhow::Result<()> {
     let Ok(cents) = order.parse("cents") else { return _bill(order).await };
