@@ -1,5 +1,4 @@
 use std::collections::HashSet;
-use std::error::Error;
 use std::fmt;
 
 use mtaio_runtime::{Instant, Panic, TaskName};
@@ -23,7 +22,7 @@ use crate::{Replay, Report};
 /// let failed = Sim::try_run(7, |_rt| std::future::pending::<()>()).err();
 /// assert_eq!(failed.map(|failure| failure.diagnosis()), Some(Diagnosis::Deadlock));
 /// ```
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub struct Failure(pub(crate) Box<Inside>);
 
 /// The kind of a failure.
@@ -231,8 +230,6 @@ impl Failure {
         self.0.shortest.as_ref().map(|shortest| &shortest.replay)
     }
 }
-
-impl Error for Failure {}
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -1,6 +1,3 @@
-use std::error::Error;
-use std::fmt;
-
 use wasm_bindgen::JsValue;
 
 use crate::js;
@@ -9,7 +6,8 @@ use crate::js;
 ///
 /// The `?` operator converts the `JsValue` that `wasm-bindgen` returns into this type. Only the message is kept, such
 /// as `Error: busy`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{text}")]
 pub struct Exception {
     text: Box<str>,
 }
@@ -22,11 +20,3 @@ impl From<JsValue> for Exception {
         Self { text: text.into() }
     }
 }
-
-impl fmt::Display for Exception {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.text)
-    }
-}
-
-impl Error for Exception {}

@@ -12,12 +12,13 @@ use crate::retryable::verdict::{Reason, provide_verdict};
 pub(super) type BoxError = Box<dyn Error + Send + Sync>;
 
 /// A handler that failed or panicked.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub struct Failure {
     /// The handler's listener.
     pub listener: ListenerId,
     /// The handler's error or panic.
+    #[source]
     pub error: HandlerError,
     /// Whether the failure happened in a pipe's target emitter, which counts it and calls its own hook.
     pub(super) is_piped: bool,
@@ -31,12 +32,6 @@ impl fmt::Display for Failure {
 
         let Self { listener, error, .. } = self;
         write!(f, "handler {listener} {error}")
-    }
-}
-
-impl Error for Failure {
-    fn source(&self) -> Option<&(dyn Error + 'static)> {
-        Some(&self.error)
     }
 }
 
@@ -131,21 +126,13 @@ impl Error for DrainError {
 ///
 /// The limit is 512 KiB on Windows' main thread, and 256 KiB in WebAssembly. On Linux, a spawned
 /// thread with a smaller stack than usual, down to 256 KiB, gets this error when 64 KiB are left.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("not called: {depth} emits are nested, because handlers emit each other's events")]
 #[non_exhaustive]
 pub struct RecursionError {
     /// The number of nested emits.
     pub depth: usize,
 }
-
-impl fmt::Display for RecursionError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { depth } = self;
-        write!(f, "not called: {depth} emits are nested, because handlers emit each other's events")
-    }
-}
-
-impl Error for RecursionError {}
 
 /// The error from a failed publish, holding the value that was not published.
 #[derive(Clone, Copy, PartialEq, Eq)]

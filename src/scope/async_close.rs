@@ -1,5 +1,4 @@
 use std::error::Error;
-use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
 
@@ -63,19 +62,11 @@ impl<T: AsyncClose + Send + Sync> AsyncClose for Arc<T> {
 /// A resource was not closed, because other references to it exist. It will be dropped with the last reference.
 ///
 /// Drop the clones before the scope ends.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("other references exist: {others}")]
 pub struct StillShared {
     others: usize,
 }
-
-impl fmt::Display for StillShared {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { others } = self;
-        write!(f, "other references exist: {others}")
-    }
-}
-
-impl Error for StillShared {}
 
 impl StillShared {
     /// Returns the number of other references.

@@ -1,4 +1,3 @@
-use std::error::Error;
 use std::fmt;
 
 /// How many events of a timeline are printed on each side of the crash.
@@ -8,7 +7,7 @@ const SHOWN_EVENTS: usize = 8;
 pub(super) const CRASH: &str = "the host crashes and restarts";
 
 /// The error of a [`CrashTest`](super::CrashTest). Its message describes each problem, and how to replay it.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub struct CrashFailure {
     /// Each problem, with the first run that had it.
@@ -82,5 +81,3 @@ impl fmt::Display for CrashFailure {
         self.findings.iter().try_for_each(|finding| write!(f, "\n\n{finding}"))
     }
 }
-
-impl Error for CrashFailure {}

@@ -1,6 +1,5 @@
 use std::any::Any;
 use std::borrow::Cow;
-use std::error::Error;
 use std::fmt;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -8,14 +7,17 @@ use std::sync::{Arc, Mutex, PoisonError};
 use super::panic_log::{LoggedPanic, PanicLog};
 
 /// The reason why a [`Task`](crate::Task) returned no value. No variants will be added.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
 pub enum JoinError {
     /// The task was aborted. Its future has been dropped. Dropping a task's handle also aborts it,
     /// so keep the handle or detach it.
+    #[error("the task was cancelled")]
     Cancelled,
     /// The future panicked, in a poll or while it was dropped.
+    #[error("the task panicked: {}", .0.message())]
     Panicked(Panic),
     /// The runtime shut down before the task ended. The future has been dropped.
+    #[error("the task's runtime is gone")]
     RuntimeGone,
 }
 
@@ -35,18 +37,6 @@ impl JoinError {
         matches!(self, Self::RuntimeGone)
     }
 }
-
-impl fmt::Display for JoinError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Cancelled => f.write_str("the task was cancelled"),
-            Self::Panicked(panic) => write!(f, "the task panicked: {}", panic.message()),
-            Self::RuntimeGone => f.write_str("the task's runtime is gone"),
-        }
-    }
-}
-
-impl Error for JoinError {}
 
 /// A caught panic: its message, and the payload to resume it.
 ///

@@ -1,7 +1,6 @@
 //! Wraps a `serde` serializer and rejects values that would not round-trip in its format.
 
 use std::cell::Cell;
-use std::error::Error;
 use std::fmt;
 
 use serde::ser::{self, Serialize, Serializer};
@@ -16,29 +15,17 @@ pub(super) enum Format {
     Postcard,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, thiserror::Error)]
 enum Loss {
+    #[error(
+        "postcard can't skip the field `{0}` (`skip_serializing_if`); `mtaio::cache::Json` can"
+    )]
     SkippedField(&'static str),
+    #[error("JSON has no number {0}")]
     Number(f64),
+    #[error("JSON can't tell `Some(None)` and `Some(())` from `None`")]
     SomeNull,
 }
-
-impl fmt::Display for Loss {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::SkippedField(field) => write!(
-                f,
-                "postcard can't skip the field `{field}` (`skip_serializing_if`); `mtaio::cache::Json` can"
-            ),
-            Self::Number(number) => write!(f, "JSON has no number {number}"),
-            Self::SomeNull => {
-                f.write_str("JSON can't tell `Some(None)` and `Some(())` from `None`")
-            }
-        }
-    }
-}
-
-impl Error for Loss {}
 
 pub(super) fn lossless<T: Serialize, O>(
     format: Format,
