@@ -19,7 +19,7 @@ const CORE: Order = &[
     &["retryable"],
     &["callback", "config", "contain", "large", "liveness"],
     &["log", "sync", "format"],
-    &["error_reason", "http", "time"],
+    &["http", "time"],
     &["queue"],
     &["scope", "executor", "event", "observable", "stream", "limit", "keyed"],
     &["policy", "supervisor"],
@@ -28,7 +28,7 @@ const CORE: Order = &[
     &["monitor"],
     &["lease"],
     &["error"],
-    &["guide"],
+    &["guide", "__private"],
 ];
 
 const JOBS: Order = &[
@@ -37,7 +37,7 @@ const JOBS: Order = &[
     &["error", "log"],
     &["format"],
     &["queue"],
-    &["attempt", "conformance", "transactional"],
+    &["attempt", "conformance", "__private"],
     &["run"],
     &["schedule", "select"],
     &["admin"],
@@ -50,6 +50,7 @@ const REDIS: Order = &[
     &["eviction"],
     &["client"],
     &["jobs", "lease", "limit", "stream"],
+    &["__private"],
 ];
 
 const MAX_LINES: usize = 500;

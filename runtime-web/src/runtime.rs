@@ -1,7 +1,8 @@
 use std::future::Future;
 use std::time::{Duration, SystemTime};
 
-use mtaio_runtime::{Detached, Instant, RandomKeys, Runtime, TaskName};
+use mtaio_runtime::__private::RandomKeys;
+use mtaio_runtime::{Detached, Instant, Runtime, TaskName};
 
 use crate::{WebSleep, js, tasks};
 

@@ -10,7 +10,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Wake, Waker};
 use std::time::Duration;
 
-use mtaio_runtime::{Ambient, Instant, RandomKeys};
+use mtaio_runtime::__private::RandomKeys;
+use mtaio_runtime::{Ambient, Instant};
 use wasm_bindgen::prelude::*;
 
 use crate::origin::{self, Origin};

@@ -5,7 +5,7 @@ use std::hash::BuildHasher;
 use std::mem;
 use std::sync::Arc;
 
-use mtaio_runtime::RandomKeys;
+use mtaio_runtime::__private::RandomKeys;
 
 use super::pattern::{MAX_LEVELS, Pattern};
 

@@ -38,5 +38,3 @@ pub use self::debouncer::{Debouncer, DebouncerBuilder, DebouncerError, Debouncer
 pub use self::in_use::InUse;
 pub use self::order::Notice;
 pub use self::per_key::{KeyPart, PerKey};
-#[doc(hidden)]
-pub use crate::sync::{count_handle, owns_all_handles};

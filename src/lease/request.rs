@@ -10,7 +10,7 @@ use super::held::HeldLease;
 use super::lease::Lease;
 use super::store::LeaseReply;
 use crate::executor::CancellationToken;
-use crate::supervisor;
+use crate::supervisor::cleanup::delay_shutdown;
 use crate::sync::{RunToCompletion, lock};
 use crate::time::until_deadline;
 
@@ -48,7 +48,7 @@ impl Request {
         let holder = lock(&lease.counts.unconfirmed).pop();
         let holder = holder.unwrap_or_else(|| lease.client.new_holder());
         let done = CancellationToken::new();
-        supervisor::delay_shutdown(&done);
+        delay_shutdown(&done);
         Self { lease: lease.clone(), holder, state: State::NotQueued, done }
     }
 

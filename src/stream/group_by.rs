@@ -8,7 +8,8 @@ use std::task::{Context, Poll, ready};
 use futures_util::Stream;
 use futures_util::stream::{Fuse, StreamExt as _};
 use futures_util::task::AtomicWaker;
-use mtaio_runtime::{Coop, RandomKeys};
+use mtaio_runtime::__private::RandomKeys;
+use mtaio_runtime::Coop;
 use pin_project_lite::pin_project;
 
 use crate::config::{ConfigError, check};

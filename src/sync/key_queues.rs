@@ -7,7 +7,7 @@ use std::mem;
 use std::sync::Mutex;
 use std::task::{Context, Poll, Waker};
 
-use mtaio_runtime::RandomKeys;
+use mtaio_runtime::__private::RandomKeys;
 
 use super::lock::lock;
 use super::numbered::Numbered;

@@ -7,10 +7,11 @@ use std::panic::catch_unwind;
 use std::sync::mpsc::{Sender, channel};
 use std::{fs, io, thread};
 
+use mtaio::__private::delay_shutdown;
 use mtaio::keyed::PerKey;
 use mtaio::limit::ConcurrencyLimiter;
 use mtaio::settings::SettingsFile;
-use mtaio::supervisor::{Supervisor, delay_shutdown};
+use mtaio::supervisor::Supervisor;
 use mtaio::{CancellationToken, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::{LONG, TempDir, ms};

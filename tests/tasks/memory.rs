@@ -4,7 +4,8 @@ use std::future::pending;
 use std::sync::mpsc::channel;
 
 use allocation_counter::measure;
-use mtaio::supervisor::{Supervisor, delay_shutdown};
+use mtaio::__private::delay_shutdown;
+use mtaio::supervisor::Supervisor;
 use mtaio::{CancellationToken, ResourceScope, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::{block_on, ms};

@@ -11,7 +11,7 @@ use http::header::CONTENT_TYPE;
 use http::{Request, Version};
 use http_body::{Body, Frame, SizeHint};
 use hyper::body::Incoming;
-use mtaio::time::grace_after_stall;
+use mtaio::__private::grace_after_stall;
 use mtaio_runtime::{DynRuntime, DynSleep, Runtime};
 
 use super::error::BodyError;

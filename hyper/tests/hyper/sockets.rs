@@ -10,7 +10,7 @@ use futures_util::io::copy;
 use http::Version;
 use mtaio::{Accept, Network, Runtime, RuntimeExt, with_causes};
 use mtaio_hyper::{Client, Server};
-use mtaio_runtime::connect_staggered;
+use mtaio_runtime::__private::connect_staggered;
 use mtaio_sim::Sim;
 use parking_lot::Mutex;
 use socket2::SockRef;

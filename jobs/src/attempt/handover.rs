@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use mtaio::truncate;
+use mtaio::__private::truncate;
 
 use super::{Attempt, Outcome};
 use crate::format::history;

@@ -61,7 +61,7 @@ impl<C> Jobs<C> {
         match self.queue() {
             Ok(queue) => queue.push_all(pushes),
             Err(error) => {
-                Box::pin(async { Err(crate::transactional::push_all_failed(0, error.into())) })
+                Box::pin(async { Err(crate::__private::push_all_failed(0, error.into())) })
             }
         }
     }

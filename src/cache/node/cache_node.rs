@@ -262,7 +262,7 @@ macro_rules! pass_calls {
 
         fn insert_record<'a>(
             &'a self,
-            write: $crate::cache::RecordWrite<'a>,
+            write: $crate::cache::node::RecordWrite<'a>,
         ) -> NodeFuture<'a, bool> {
             $pass(self, move |node| node.insert_record(write))
         }

@@ -3,7 +3,8 @@
 use std::future::Future;
 use std::pin::pin;
 
-use mtaio_runtime::{DynRuntime, Panic, PanicLog};
+use mtaio_runtime::__private::PanicLog;
+use mtaio_runtime::{DynRuntime, Panic};
 
 use super::each::BatchFunction;
 use crate::contain::{Contained, discard};

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::hash::Hash;
 
 use futures_util::StreamExt;
-use mtaio_runtime::RandomKeys;
+use mtaio_runtime::__private::RandomKeys;
 
 use super::batch::{Batch, Gather};
 use super::limits::{Partition, Weigh};

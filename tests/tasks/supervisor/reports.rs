@@ -8,7 +8,8 @@ use std::io;
 use std::sync::Arc;
 
 use futures_util::future::join;
-use mtaio::supervisor::{Supervisor, TaskFailed, delay_shutdown};
+use mtaio::__private::delay_shutdown;
+use mtaio::supervisor::{Supervisor, TaskFailed};
 use mtaio::{CancellationToken, Runtime, RuntimeExt};
 use mtaio_test::{Bomb, LONG, in_virtual_time, ms, on_every_runtime};
 

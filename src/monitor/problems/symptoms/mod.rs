@@ -12,7 +12,8 @@ use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::time::Duration;
 
-use mtaio_runtime::{Instant, RandomKeys};
+use mtaio_runtime::__private::RandomKeys;
+use mtaio_runtime::Instant;
 
 use self::checks::CHECKS;
 use self::course::Course;

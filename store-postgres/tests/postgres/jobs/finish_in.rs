@@ -7,7 +7,7 @@ use futures_channel::mpsc;
 use futures_util::StreamExt;
 use mtaio::{GiveUp, RuntimeExt};
 use mtaio_jobs::store::{Hold, JobStore, Start, Update};
-use mtaio_jobs::{DelayReason, FailedJob, Job, JobExt, JobQueue, JobState, transactional};
+use mtaio_jobs::{__private, DelayReason, FailedJob, Job, JobExt, JobQueue, JobState};
 use mtaio_postgres::{FinishError, PostgresError};
 
 use super::attempts::{Attempts, fail};
@@ -311,7 +311,7 @@ async fn finishing_a_job_that_compensates_ends_it_as_cancelled() -> anyhow::Resu
 async fn regaining_an_expired_lease_does_not_let_a_dying_attempt_finish() -> anyhow::Result<()> {
     let setup = Setup::new();
     let (store, queue) = (&setup.store, setup.queue());
-    let info = transactional::settings_in(&queue, store)?;
+    let info = __private::settings_in(&queue, store)?;
     queue.push(&1).id("a").await?;
     let fence = store.take(info, Vec::new(), 1).await?.jobs[0].fence;
     assert_eq!(queue.status("a").await?.state, JobState::Running);

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use mtaio_jobs::store::{Command, JobStore};
-use mtaio_jobs::{Job, JobExt, JobState, transactional};
+use mtaio_jobs::{__private, Job, JobExt, JobState};
 use parking_lot::Mutex;
 
 use super::attempts::{Attempts, fail};
@@ -143,7 +143,7 @@ async fn a_job_that_runs_early_does_not_overtake_a_backlog() -> anyhow::Result<(
     queue.push(&51).id("a").key("k").delay(MINUTE * 60).await?;
     assert_eq!(queue.status("a").await?.state, JobState::Delayed);
     setup.push_series(1, 50);
-    let info = transactional::settings_in(&queue, &setup.store)?;
+    let info = __private::settings_in(&queue, &setup.store)?;
     assert_eq!(setup.store.control(info, Command::RunNow(vec!["a".into()], None)).await?, 1);
     assert_eq!(Attempts::start(&setup, &queue).succeed(51).await, Vec::from_iter(1..=51));
     Ok(())

@@ -5,8 +5,9 @@ use std::task::Poll;
 
 use futures::future::join_all;
 use futures::{StreamExt, stream};
+use mtaio::__private::excuse_attempt;
 use mtaio::limit::{Adaptation, AdaptiveConcurrency, ConcurrencyLimiter, LimiterExt, Outcome};
-use mtaio::policy::{Endpoints, Policy, excuse_attempt};
+use mtaio::policy::{Endpoints, Policy};
 use mtaio::time::Deadline;
 use mtaio::{RuntimeExt, Task};
 use mtaio_sim::Sim;

@@ -2,11 +2,12 @@
 
 use std::sync::{Arc, Mutex};
 
+use mtaio::__private::excuse_attempt;
 use mtaio::limit::{
     AcquireError, Adaptation, AdaptiveConcurrency, ConcurrencyLimiter, Limiter, LimiterExt,
     Outcome, ResourceLimiter,
 };
-use mtaio::policy::{Policy, excuse_attempt};
+use mtaio::policy::Policy;
 use mtaio::time::{Deadline, until_deadline};
 use mtaio::{Retryable, Runtime, RuntimeExt};
 use mtaio_sim::{Cancel, Explore, Schedule, Sim};

@@ -6,8 +6,8 @@
 mod calls;
 
 use deadpool_postgres::Client;
+use mtaio_jobs::__private;
 use mtaio_jobs::store::JobStore;
-use mtaio_jobs::transactional;
 use mtaio_postgres::Schema;
 use mtaio_postgres::driver::{Connection, Param};
 use serde_json::{Value, json};
@@ -206,7 +206,7 @@ async fn the_comparison_finds_a_fault_in_each_shortcut() -> anyhow::Result<()> {
 async fn a_lease_expires_after_many_plain_takes() -> anyhow::Result<()> {
     let setup = Setup::new();
     let (store, queue) = (&setup.store, setup.queue());
-    let info = transactional::settings_in(&queue, store)?;
+    let info = __private::settings_in(&queue, store)?;
     setup.sql("select mtaio.push('jobs', '0') from generate_series(1, 40)");
     for _ in 0..40 {
         assert_eq!(store.take(info, Vec::new(), 1).await?.jobs.len(), 1);
@@ -228,7 +228,7 @@ async fn a_lease_expires_after_many_plain_takes() -> anyhow::Result<()> {
 async fn plain_pushes_empty_takes_and_counts_leave_the_rows_unwritten() -> anyhow::Result<()> {
     let setup = Setup::new();
     let queue = setup.queue();
-    let info = transactional::settings_in(&queue, &setup.store)?;
+    let info = __private::settings_in(&queue, &setup.store)?;
     queue.push(&1).await?;
     for jobs in [1, 0] {
         assert_eq!(setup.store.take(info, Vec::new(), 1).await?.jobs.len(), jobs);

@@ -1,3 +1,0 @@
-//! Lets the errors of mtaio's other crates say that they are timeouts or rejections.
-
-pub use crate::retryable::verdict::{Reason, copy_error};
