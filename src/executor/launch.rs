@@ -93,6 +93,7 @@ where
 
 /// Polls each future in place.
 #[derive(Clone)]
+#[doc(hidden)]
 pub struct InPlace {
     pub(super) permits: Option<Arc<Permits>>,
 }

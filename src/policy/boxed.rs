@@ -66,6 +66,7 @@ pub type BoxPolicy<T, E, Q = ()> = Policy<BoxStages<T, E, Q>>;
 pub type BoxRun<T, E> = Pin<Box<dyn Future<Output = Result<T, E>> + Send>>;
 
 /// The stages of a [`BoxPolicy`].
+#[doc(hidden)]
 pub struct BoxStages<T, E, Q: ?Sized = ()>(Arc<dyn ErasedStages<T, E, Q>>);
 
 type BoxFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;

@@ -75,6 +75,7 @@ impl<S, L: Listener + Clone> Builder<S, L> {
 
 /// The stage added by [`Builder::pause_on_retry_after`].
 #[derive(Clone)]
+#[doc(hidden)]
 pub struct PauseStage<P, C = OnlyRetryable> {
     limiter: P,
     max: Duration,

@@ -59,6 +59,7 @@ impl<T> LifoQueue<T> {
 }
 
 /// The items of a [`LifoQueue`](super::LifoQueue), the newest first.
+#[doc(hidden)]
 pub struct Lifo<T>(Vec<T>);
 
 impl<T> Store for Lifo<T> {

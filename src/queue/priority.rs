@@ -95,6 +95,7 @@ impl<P: Ord, T> PriorityQueue<P, T> {
 /// The items of a [`PriorityQueue`](super::PriorityQueue), the highest priority first.
 ///
 /// This is a binary heap. Unlike the standard library's, it guarantees that no item is lost if a comparison panics.
+#[doc(hidden)]
 pub struct Ranked<P, T> {
     items: Vec<(Rank<P>, T)>,
     /// The number of items that were pushed.

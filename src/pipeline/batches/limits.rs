@@ -4,6 +4,7 @@ use std::hash::Hash;
 
 /// The weight limit of a batch stage. See [`Builder::max_weight`](crate::pipeline::Builder::max_weight).
 #[derive(Clone, Copy, Debug)]
+#[doc(hidden)]
 pub struct BatchWeight<F> {
     pub(super) max_weight: usize,
     pub(super) weigh: F,
@@ -11,6 +12,7 @@ pub struct BatchWeight<F> {
 
 /// The key of a batch stage. See [`Builder::by_key`](crate::pipeline::Builder::by_key).
 #[derive(Clone, Copy, Debug)]
+#[doc(hidden)]
 pub struct BatchKey<F> {
     pub(super) max_keys: usize,
     pub(super) key: F,

@@ -36,6 +36,7 @@ pub struct Map<F>(pub(crate) F);
 
 /// The stage added by [`Builder::filter_map`](crate::pipeline::Builder::filter_map).
 #[derive(Clone, Copy, Debug)]
+#[doc(hidden)]
 pub struct FilterMap<F>(pub(crate) F);
 
 impl<In: Send, F: Fn(&In) -> bool + Send + Sync> Each<In> for Filter<F> {
@@ -70,6 +71,7 @@ impl<In: Send, Out: Send, F: Fn(In) -> Option<Out> + Send + Sync> Each<In> for F
 
 /// A filter or a map as a link in a pipeline.
 #[derive(Clone, Debug)]
+#[doc(hidden)]
 pub struct Immediate<T> {
     pub(crate) each: T,
     /// The stage's position in the report.
