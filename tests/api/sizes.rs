@@ -192,6 +192,25 @@ fn chain(depth: usize, text: impl Fn(usize) -> String) -> Layer {
 }
 
 #[test]
+fn the_log_keeps_the_root_cause_of_a_long_error() {
+    let recorder = Recorder::warnings();
+    let _subscriber = set_subscriber(recorder.clone());
+
+    let query = format!("failed to run `insert into orders values {}`", "(?, ?), ".repeat(500));
+    let error = chain(2, |level| ["the disk is full", &query][level].to_owned());
+    Sim::run(0, async |rt| {
+        let executor = TaskExecutor::new(&rt);
+        executor.spawn_background("upload", async { Err::<(), _>(error) });
+        rt.sleep(ms(1)).await;
+    });
+
+    let events = recorder.events();
+    let error = events.iter().find_map(|event| event.field("error")).unwrap();
+    assert!(error.contains("failed to run") && error.contains(": the disk is full"), "{error}");
+    assert!(error.len() < 1_010, "{} bytes", error.len());
+}
+
+#[test]
 fn formatting_causes_is_linear() {
     assert_linear(|depth| {
         let error = chain(depth, |level| format!("level {level:04}"));
