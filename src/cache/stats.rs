@@ -67,6 +67,10 @@ pub struct CacheStats {
     /// The total weight of the entries. Without a weigher, each entry weighs 1.
     pub weight: u64,
     /// The age of the oldest running load, or zero if there is none.
+    ///
+    /// While many loads run, the value can be 100 ms old. The load of a missing key doesn't read the
+    /// clock, so it counts from its first waiter or the first reading that sees it. A load stops
+    /// counting once its key is changed or invalidated.
     pub oldest_load: Duration,
 }
 

@@ -67,7 +67,9 @@ fn a_supervisors_later_tasks_need_no_update() {
 fn exactly_the_metrics_that_a_new_component_lacks_are_created_up_front() {
     let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/metrics.md");
     let page = fs::read_to_string(page).unwrap();
-    let rows = page.lines().filter_map(|row| row.strip_prefix("| `mtaio_")?.split_once('`'));
+    let rows = page.lines().filter_map(|row| row.strip_prefix("| `mtaio_")?.split_once("` |"));
+    let rows = rows
+        .flat_map(|(names, meaning)| names.split("`, `mtaio_").map(move |name| (name, meaning)));
     let rows = Vec::from_iter(rows);
     assert!(rows.len() > 200, "found only {rows:?}");
 

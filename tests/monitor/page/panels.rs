@@ -95,7 +95,8 @@ const DESCRIBED: [&str; 10] = [
 /// The names in the first column of the reference's tables.
 fn documented_metrics() -> impl Iterator<Item = &'static str> {
     let rows = include_str!("../../../docs/reference/metrics.md").lines();
-    rows.filter_map(|row| row.strip_prefix("| `")?.split('`').next())
+    let cells = rows.filter_map(|row| row.strip_prefix("| `")?.split_once("` |"));
+    cells.flat_map(|(names, _)| names.split("`, `"))
 }
 
 pub(super) fn no_built_in_metric_is_among_the_others(browser: &mut Browser) {
