@@ -10,7 +10,7 @@ use super::{ms, rt, timed};
 use crate::support::sweeps::assert_survives_callers;
 use crate::support::{Fault, SECOND, Service, finish};
 
-recipe!("docs/components/hot_reload.md#reloading-in-the-background", settings_file, fetch_price);
+recipe!("examples/recipes/settings_detached.rs", settings_file, fetch_price);
 
 const SUPPLIER: Service = Service("supplier");
 

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use super::{rt, timed};
 use crate::support::{Fault, SECOND, Service, finish};
 
-recipe!("docs/components/hot_reload.md#your-own-settings");
+recipe!("examples/recipes/settings_own_keys.rs");
 
 const SUPPLIER: Service = Service("supplier");
 
