@@ -181,7 +181,7 @@ fn monitor(clock: &Clock, registry: &Registry, pager: &Arc<OnceLock<Fault>>) -> 
 }
 
 mod guide {
-    recipe!("docs/components/monitoring.md#alerting-when-one-route-fails");
+    recipe!("examples/recipes/monitor_routes.rs");
 
     pub(super) fn rules() -> [Rule; 2] {
         failing_routes()

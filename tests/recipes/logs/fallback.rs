@@ -5,7 +5,7 @@ use mtaio_tokio::StrictTokio;
 
 use crate::support::{Fault, Service};
 
-recipe!("docs/components/tracing.md#logging-why-a-fallback-was-used");
+recipe!("examples/recipes/tracing_fallback.rs");
 
 const CARRIER: Service = Service("carrier");
 

@@ -4,7 +4,7 @@ use mtaio_test::log::{Recorder, set_subscriber};
 
 use crate::support::{Fault, Service, tracing_subscriber};
 
-recipe!("docs/components/tracing.md#usage", fetch_price);
+recipe!("examples/recipes/tracing_names.rs", fetch_price);
 
 const SUPPLIER: Service = Service("supplier");
 

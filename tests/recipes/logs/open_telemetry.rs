@@ -17,7 +17,7 @@ use tracing_subscriber::filter::Targets;
 
 use crate::support::SECOND;
 
-recipe!("docs/components/tracing.md#exporting-to-opentelemetry");
+recipe!("examples/recipes/tracing_opentelemetry.rs");
 
 fn provider() -> (SdkTracerProvider, InMemorySpanExporter) {
     let exporter = InMemorySpanExporter::default();

@@ -10,7 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::support::{Fault, MINUTE, SECOND, Service};
 
-recipe!("docs/components/tracing.md#task-locals-in-a-loader", load_plan);
+recipe!("examples/recipes/tracing_task_locals.rs", load_plan);
 
 const DATABASE: Service = Service("database");
 

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 use super::printed::{NOTHING, alerts, monitor};
 use crate::support::{Fault, MINUTE, Service};
 
-recipe!("docs/components/monitoring.md#alerting-on-a-call-that-hangs");
+recipe!("examples/recipes/monitor_hung_call.rs");
 
 const PRICES: Service = Service("prices");
 const FIRING: &str = r#"[warning] hung{name="background",task="price refresh"} firing"#;

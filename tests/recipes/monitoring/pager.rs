@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 use crate::support::callers::with_deadline;
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/components/monitoring.md#alerts-that-survive-an-outage-of-the-pager", send_page);
+recipe!("examples/recipes/monitor_pager.rs", send_page);
 
 const PAGER: Service = Service("pager");
 

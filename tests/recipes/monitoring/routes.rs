@@ -75,7 +75,7 @@ async fn check(rule: &str, incidents: &[&[Reply]]) {
 mod latency {
     use super::{HANG, OK, SLOW, check, start};
 
-    recipe!("docs/components/monitoring.md#alerting-when-requests-get-slow");
+    recipe!("examples/recipes/monitor_latency.rs");
 
     #[tokio::test(start_paused = true)]
     async fn slow_responses_and_clients_that_give_up_raise_an_alert() {
@@ -87,7 +87,7 @@ mod latency {
 mod errors {
     use super::{FAIL, HANG, OK, check, start};
 
-    recipe!("docs/components/monitoring.md#alerting-when-one-route-fails");
+    recipe!("examples/recipes/monitor_routes.rs");
 
     #[tokio::test(start_paused = true)]
     async fn a_failing_route_raises_an_alert_among_healthy_requests() {

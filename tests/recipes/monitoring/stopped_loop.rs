@@ -6,7 +6,7 @@ use tokio::time::sleep;
 use super::printed::{NOTHING, alerts, monitor};
 use crate::support::{Fault, MINUTE, Service};
 
-recipe!("docs/components/monitoring.md#alerting-on-a-loop-that-stops", send_outbox);
+recipe!("examples/recipes/monitor_stopped_loop.rs", send_outbox);
 
 const OUTBOX: Service = Service("outbox");
 const FIRING: &str = "[warning] relay_stopped firing";
