@@ -8,7 +8,7 @@ use super::rt;
 use crate::support::sweeps::{assert_survives_bad_items, assert_survives_callers};
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/reference/errors.md#your-own-error-enum", query);
+recipe!("examples/recipes/error_enum.rs", query);
 
 const DATABASE: Service = Service("database");
 
@@ -85,7 +85,7 @@ async fn items_that_always_fail_harm_no_others() {
 }
 
 mod with_another_crates_error {
-    recipe!("docs/reference/errors.md#your-own-error-enum/2");
+    recipe!("examples/recipes/error_enum_with_from.rs");
 
     #[tokio::test(start_paused = true)]
     async fn a_read_that_hangs_becomes_its_own_variant() {

@@ -6,7 +6,7 @@ use super::rt;
 use crate::support::sweeps::assert_survives_callers;
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("docs/start/runtimes.md#keeping-state-between-calls", get, export_after);
+recipe!("examples/recipes/callback_state.rs", get, export_after);
 
 const EU: Service = Service("eu.example");
 const US: Service = Service("us.example");

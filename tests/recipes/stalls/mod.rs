@@ -19,7 +19,7 @@ use mtaio_sim::redis::Redis;
 use mtaio_test::ms;
 
 mod testing {
-    recipe!("docs/start/paused_processes.md#testing-a-stall");
+    recipe!("examples/recipes/sim_stall.rs");
 
     #[test]
     fn a_call_can_time_out_although_its_reply_has_arrived() {

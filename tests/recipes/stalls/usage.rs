@@ -6,7 +6,7 @@ use super::{World, node, outcomes};
 use crate::jobs::simulated::{Current, Process, mtaio_redis, mtaio_tokio, simulate, store};
 use crate::support::{MINUTE, SECOND};
 
-recipe!("docs/start/paused_processes.md#usage");
+recipe!("examples/recipes/serverless_push.rs");
 
 #[test]
 fn the_program_pushes_one_job_per_user() {

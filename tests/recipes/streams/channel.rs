@@ -10,7 +10,7 @@ use crate::support::callers::leave;
 use crate::support::sweeps::assert_fills_batches_while_slow;
 use crate::support::{Capacity, Fault, MINUTE, Service, finish};
 
-recipe!("docs/start/porting.md#flushing-a-channel-by-size-or-time", insert);
+recipe!("examples/recipes/stream_flush_channel.rs", insert);
 
 const DATABASE: Service = Service("database");
 
