@@ -6,6 +6,10 @@
 //!
 //! A library would depend on `mtaio` with only the `queue` and `tracing` features, and put its
 //! blocking API and `mtaio-smol` behind a feature.
+//!
+//! If your requests need tokio, as reqwest's do, give the blocking API a multi-threaded tokio
+//! runtime in a `static`, and use its `block_on`. Tests that share a client should call `flush`,
+//! since `shutdown` stops the client for all of them.
 
 mod common;
 

@@ -89,6 +89,9 @@
 //! An adapter that implements `Network` also calls `Suite::verify_network` with the same host. Its checks are
 //! named `net_*`, and need the `net` feature.
 //!
+//! The network checks skip IPv6 and `AddrNotAvailable`, because those depend on the machine's
+//! configuration. They also don't check that a cancelled `dial` closes its connection.
+//!
 //! # Duration
 //!
 //! The whole suite takes two or three seconds on a real runtime. Checks sleep for milliseconds but tolerate delays of
