@@ -124,7 +124,7 @@ fn calls_can_be_followed_in_one_direction() {
 #[test]
 fn dependencies_are_explained() {
     let root = workspace();
-    let page = read(&root.join("docs/internals/dependencies.md"));
+    let page = read(&root.join("docs/internals/design.md"));
     let packages = [
         "",
         "runtime",
@@ -149,14 +149,14 @@ fn dependencies_are_explained() {
             |name: &&str| !name.is_empty() && !name.starts_with("mtaio") && *name != "#";
         for name in names.filter(is_foreign) {
             let explained = page.contains(&format!("`{name}`"));
-            assert!(explained, "docs/internals/dependencies.md: missing: `{name}` of {package}");
+            assert!(explained, "docs/internals/design.md: missing: `{name}` of {package}");
         }
     }
 }
 
 #[test]
 fn thread_locals_are_listed() {
-    let page = read(&workspace().join("docs/internals/thread_locals.md"));
+    let page = read(&workspace().join("docs/internals/design.md"));
     for folder in WITH_THREAD_LOCALS {
         let (_, table) = page.split_once(&format!("| file of `{folder}`")).unwrap();
         let mut listed = Vec::new();
@@ -172,7 +172,7 @@ fn thread_locals_are_listed() {
         let outdated: Vec<_> = listed.iter().filter(|one| !declared.contains(one)).collect();
         assert!(
             missing.is_empty() && outdated.is_empty(),
-            "docs/internals/thread_locals.md: {folder}: missing: {missing:?}, outdated: {outdated:?}"
+            "docs/internals/design.md: {folder}: missing: {missing:?}, outdated: {outdated:?}"
         );
     }
 }
