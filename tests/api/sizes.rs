@@ -55,7 +55,7 @@ fn the_deepest_pattern_matches_a_topic_of_any_depth() {
     let mut early = topics.subscribe(&pattern, Overflow::Latest).unwrap();
 
     let topic = levels(100_000);
-    let used = measure(|| drop(block_on(topics.publish_retained(topic.clone(), 7)).unwrap()));
+    let used = measure(|| _ = block_on(topics.publish_retained(topic.clone(), 7)).unwrap());
     assert!(used.bytes_max < 8 * topic.len() as u64, "{used:?}");
 
     let mut late = topics.subscribe(&pattern, Overflow::Latest).unwrap();

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
 use mtaio::policy::{BreakerSettings, BreakerState, CircuitBreaker, PolicyEvent};
-use mtaio::{DynRuntime, Runtime, RuntimeExt};
+use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::in_virtual_time;
 
