@@ -13,7 +13,7 @@ impl<'a> Cell<'a> {
     /// The trimmed text, or `None` if the value is missing.
     pub fn text(self) -> Result<Option<&'a str>, String> {
         if self.saved.contains(&b'\0') {
-            return Err(format!("`{}` has a NUL byte: save the file without", self.column));
+            return Err(format!("`{}` has a NUL byte: save the file as plain CSV", self.column));
         }
         let text = str::from_utf8(self.saved);
         let text = text.map_err(|_| self.refuse("not UTF-8: save the file as UTF-8"))?.trim();
