@@ -11,7 +11,7 @@ use tonic_health::pb::health_client::HealthClient;
 
 use crate::common::{Running, simulate};
 
-include!("../../../examples/web_clients/tests/servers/grpc_retries.in");
+include!("../../../examples/recipes/http_grpc_retries.rs");
 
 const PUSHBACK: &str = "grpc-retry-pushback-ms";
 

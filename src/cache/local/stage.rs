@@ -54,7 +54,6 @@ impl<S, L: Listener + Clone> Builder<S, L> {
     /// # Ok::<(), mtaio::ConfigError>(())
     /// # }).unwrap();
     /// ```
-    #[expect(clippy::type_complexity, reason = "it is long, and named nowhere")]
     pub fn cache<K, V, H>(
         self,
         cache: &Arc<TtlCache<K, V, H>>,

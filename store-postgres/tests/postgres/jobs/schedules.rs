@@ -25,7 +25,7 @@ impl Hooks for Steps {
 }
 
 fn hour(time: SystemTime) -> u32 {
-    (time.duration_since(UNIX_EPOCH).unwrap().as_secs() / HOUR) as u32
+    (time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() / HOUR) as u32
 }
 
 #[tokio::test]

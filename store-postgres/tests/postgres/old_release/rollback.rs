@@ -65,6 +65,7 @@ fn deploy_and_roll_back(store: &str, handover: Handover) -> Result<()> {
         } else {
             logs.push(serving.stop()?);
             if is_outage {
+                #[expect(clippy::disallowed_methods, reason = "the instances are other processes")]
                 thread::sleep(Duration::from_secs(4));
             }
             serving = next()?;

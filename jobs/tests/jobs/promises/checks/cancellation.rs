@@ -8,7 +8,7 @@ use super::Verdict;
 use super::facts::{NOTICE, SLACK};
 use crate::promises::app::CANCEL_GRACE;
 use crate::promises::generator::LONGEST_STEP;
-use crate::promises::history::{At, Attempt, End, History, Note};
+use crate::promises::history::{At, Attempt, History, Note};
 use crate::promises::requests::Verb;
 
 /// Returns whether the worker knows at `now` of a cancellation: from its start, from a write, or after about a second.
