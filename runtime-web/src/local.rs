@@ -41,7 +41,7 @@ use crate::Exception;
 ///
 /// The guide's [Browsers and Node] page has a policy whose calls await a promise.
 ///
-/// [Browsers and Node]: ../mtaio/guide/web/index.html
+/// [Browsers and Node]: ../mtaio/guide/runtimes/index.html#browsers-and-node
 #[doc(alias = "SendWrapper")]
 #[doc(alias = "spawn_local")]
 pub fn local<T>(value: T) -> Local<T> {

@@ -28,7 +28,7 @@ use crate::{WebSleep, js, tasks};
 /// # }
 /// ```
 ///
-/// [Browsers and Node: Cloudflare Workers]: ../mtaio/guide/web/index.html#cloudflare-workers
+/// [Browsers and Node: Cloudflare Workers]: ../mtaio/guide/runtimes/index.html#browsers-and-node
 #[doc(alias = "browser")]
 #[doc(alias = "JavaScript")]
 #[doc(alias = "wasm")]
