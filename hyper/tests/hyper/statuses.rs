@@ -48,6 +48,10 @@ impl Pool for Database {
     }
 
     fn discard(_: Self) {}
+
+    fn max_size(&self) -> usize {
+        1
+    }
 }
 
 impl Connection for Database {
