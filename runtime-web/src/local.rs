@@ -39,9 +39,9 @@ use crate::Exception;
 /// }
 /// ```
 ///
-/// The guide's [Browsers and Node] page has a policy whose calls await a promise.
+/// The guide's [Runtimes: Browsers and Node] section has a policy whose calls await a promise.
 ///
-/// [Browsers and Node]: ../mtaio/guide/runtimes/index.html#browsers-and-node
+/// [Runtimes: Browsers and Node]: ../mtaio/guide/runtimes/index.html#browsers-and-node
 #[doc(alias = "SendWrapper")]
 #[doc(alias = "spawn_local")]
 pub fn local<T>(value: T) -> Local<T> {

@@ -11,7 +11,7 @@ use crate::{WebSleep, js, tasks};
 /// Pass `&Web` wherever a runtime is needed, even in a `static`. There is nothing to start, and it never shuts down.
 ///
 /// On Cloudflare Workers, requests can't share every component, and a shared cache needs a
-/// precaution: see [Browsers and Node: Cloudflare Workers].
+/// precaution: see [Runtimes: Browsers and Node].
 ///
 /// # Examples
 ///
@@ -28,7 +28,7 @@ use crate::{WebSleep, js, tasks};
 /// # }
 /// ```
 ///
-/// [Browsers and Node: Cloudflare Workers]: ../mtaio/guide/runtimes/index.html#browsers-and-node
+/// [Runtimes: Browsers and Node]: ../mtaio/guide/runtimes/index.html#browsers-and-node
 #[doc(alias = "browser")]
 #[doc(alias = "JavaScript")]
 #[doc(alias = "wasm")]

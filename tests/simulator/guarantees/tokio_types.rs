@@ -1,4 +1,4 @@
-//! The table of tokio's types in `docs/testing.md`.
+//! The table of tokio's types in `runtime-sim/docs/testing.md`.
 
 use std::future::Future;
 use std::sync::Arc;
