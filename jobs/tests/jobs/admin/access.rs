@@ -23,8 +23,8 @@ fn with_login(request: Builder, login: &str) -> Builder {
     request.header("authorization", format!("Basic {}", BASE64_STANDARD.encode(login)))
 }
 
-fn removal() -> Builder {
-    Request::post("/queues/mails/jobs/1/remove").header("content-type", "application/json")
+fn cancellation() -> Builder {
+    Request::post("/queues/mails/jobs/1/cancel").header("content-type", "application/json")
 }
 
 #[test]
@@ -54,12 +54,12 @@ fn nothing_is_read_or_changed_without_the_password() {
         let login = format!("ada:{PASSWORD}");
 
         let mut refused = Vec::from(["/", "/queues", "/no/such/route"].map(Request::get));
-        refused.push(removal());
+        refused.push(cancellation());
         for wrong in ["", ":", "ada:süß", PASSWORD, &format!("{login} ")] {
-            refused.push(with_login(removal(), wrong));
+            refused.push(with_login(cancellation(), wrong));
         }
         for header in ["Basic", "Basic !", &format!("Bearer {}", BASE64_STANDARD.encode(&login))] {
-            refused.push(removal().header("authorization", header));
+            refused.push(cancellation().header("authorization", header));
         }
         for request in refused {
             let response = send(&admin, request).await;
@@ -68,7 +68,7 @@ fn nothing_is_read_or_changed_without_the_password() {
         }
         assert_eq!(mails.status("1").await.unwrap().state, JobState::Waiting);
 
-        assert_eq!(send(&admin, with_login(removal(), &login)).await.status(), 200);
+        assert_eq!(send(&admin, with_login(cancellation(), &login)).await.status(), 200);
         assert_eq!(mails.status("1").await.unwrap().state, JobState::Cancelled);
     });
 }
