@@ -184,7 +184,7 @@ fn plain_jobs_count_against_the_size_of_a_reply() {
         let (_world, store, _) = open(&sim);
         let info = formats::info(&JobQueue::builder("jobs").build(&sim, store.clone()).unwrap());
         for id in 0..6 {
-            store.push(&info, NewJob::new(id.to_string(), vec![0; 1_000_000])).await.unwrap();
+            store.push(&info, NewJob::new(id.to_string(), vec![0; 250_000])).await.unwrap();
         }
         assert_eq!(store.take(&info, Vec::new(), 6).await.unwrap().jobs.len(), 4);
     });
