@@ -101,6 +101,9 @@ fn rates(rt: &Sim, table: &mut Table) {
         table.each("limit::KeyedRateLimiter::new", "burst", burst, allowed, |n| {
             KeyedRateLimiter::<u32>::new(rt, slow(), n)
         });
+        table.each("limit::KeyedRateLimiter::for_key_with", "burst", burst, allowed, |n| {
+            KeyedRateLimiter::<u32>::new(rt, slow(), 1).unwrap().for_key_with(&7, slow(), n)
+        });
     }
     // Some bursts are too large for some rates.
     let quick = RateLimiter::new(rt, Rate::per_second(1_000).unwrap(), 100_000).unwrap();
