@@ -27,7 +27,9 @@ pub(crate) fn ours(_: &Tokio, size: u64) -> Outcome<Sample> {
             Ok(debouncer)
         })
     })?;
-    Ok(filled.sample(size))
+
+    let unsaved = runtime.block_on(filled.component.shutdown(QUIET));
+    if unsaved.is_empty() { Ok(filled.sample(size)) } else { Err("a key was not saved".into()) }
 }
 
 pub(crate) fn delay_queue(_: &Tokio, size: u64) -> Outcome<Sample> {
