@@ -406,6 +406,21 @@ fn a_panic_ends_no_schedule() {
 }
 
 #[test]
+fn a_run_that_cannot_be_made_stops_no_later_one() {
+    Sim::run(0, |rt| async move {
+        let clock = WallClock::wrap(&rt, day(0, 0));
+        let queue = queue(&clock, &MemoryStore::new());
+        let make = |time| " ".repeat(if time == day(0, 1_200) { 300_000 } else { 0 });
+        let _often =
+            queue.schedule("*/10 * * * *", "often", make).overlap(Overlap::Queue).start().unwrap();
+
+        let ran = ran(&rt, &queue, "often", 41 * MINUTE).await;
+        assert_eq!(ran, ["01-01T00:10", "01-01T00:30", "01-01T00:40"]);
+        assert_eq!(queue.stats().schedule_skipped, 1);
+    });
+}
+
+#[test]
 fn bad_schedules_are_refused() {
     Sim::run(0, |rt| async move {
         let queue = queue(&rt, &MemoryStore::new());
