@@ -101,6 +101,22 @@ fn nested_fields_are_checked() {
     }
 }
 
+/// A search that tries each reading of the path doesn't end.
+#[test]
+fn a_field_deep_in_a_recursive_type_is_checked() {
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    enum Filter<T> {
+        Not { inner: Box<Self> },
+        Leaf(T),
+    }
+    let nested = |cents: Option<u64>| {
+        (0..50).fold(Filter::Leaf(new(cents)), |inner, _| Filter::Not { inner: Box::new(inner) })
+    };
+
+    assert_eq!(deliver::<_, Filter<Old>>(&nested(Some(0))), None);
+    assert!(deliver::<_, Filter<Old>>(&nested(None)).is_some());
+}
+
 #[test]
 fn a_job_waits_for_an_hour_from_its_first_refusal_and_can_be_retried_once_it_is_dead() {
     let log = Recorder::warnings();
