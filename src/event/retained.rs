@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::BuildHasher;
 use std::mem;
+use std::ops::Bound;
 use std::sync::Arc;
 
 use mtaio_runtime::__private::RandomKeys;
@@ -10,7 +11,7 @@ use mtaio_runtime::__private::RandomKeys;
 use super::pattern::{MAX_LEVELS, Pattern};
 
 /// A value for each topic, with an inverted index. A lookup only visits the topics that have the
-/// pattern's rarest [`Term`], wherever its wildcards are.
+/// pattern's rarest [`Term`], wherever its wildcards are, or its prefix if that is rarer.
 pub(super) struct Retained<V> {
     values: BTreeMap<Arc<str>, V>,
     /// The hash of a term, and a topic that has it.
@@ -83,17 +84,20 @@ impl<V> Retained<V> {
             Term::Levels(_) => !pattern.as_str().ends_with('#'),
         });
         let lists = Vec::from_iter(required.map(|term| self.topics(self.hasher.hash_one(term))));
-        if lists.is_empty() {
-            return self.values.keys().map(|topic| &**topic).collect();
-        }
 
         // Walk all lists in step, so that a long one costs no more than the shortest.
         let mut rests = lists.clone();
-        loop {
+        for _ in self.starting_with(pattern.prefix()) {
             if let Some(shortest) = rests.iter_mut().position(|rest| rest.next().is_none()) {
                 return lists[shortest].clone().collect();
             }
         }
+        self.starting_with(pattern.prefix()).collect()
+    }
+
+    fn starting_with<'a>(&'a self, prefix: &str) -> impl Iterator<Item = &'a str> {
+        let from = self.values.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+        from.map(|(topic, _)| &**topic).take_while(move |topic| topic.starts_with(prefix))
     }
 
     /// Returns the topics that have the term with this hash.
@@ -154,6 +158,19 @@ mod tests {
             assert_eq!(retained.candidates(&pattern.parse()?), ["sites.1.sensor1"], "{pattern}");
         }
         assert!(retained.candidates(&"sites.*".parse()?).is_empty());
+        Ok(())
+    }
+
+    #[test]
+    fn a_rare_prefix_of_common_words_narrows_a_lookup() -> Result<(), crate::ConfigError> {
+        let mut retained = Retained::new();
+        for topic in names(&["0", "1", "2", "3"]) {
+            retained.insert(&topic, ());
+        }
+
+        assert_eq!(retained.candidates(&"1.2.3".parse()?), ["1.2.3"]);
+        let below = ["1.2", "1.2.0", "1.2.1", "1.2.2", "1.2.3"];
+        assert_eq!(retained.candidates(&"1.2.#".parse()?), below);
         Ok(())
     }
 }
