@@ -142,6 +142,24 @@ fn long_label_values_keep_their_sum_in_a_full_family() {
 }
 
 #[test]
+fn long_label_values_do_not_cost_later_series_their_status() {
+    let registry = Registry::with_max_series(10).unwrap();
+    let hits = registry.counters("hits_total", "Hits.", ["path", "status", "tenant"]).unwrap();
+
+    for number in 0..20 {
+        hits.with([&long(number), ["404", "414"][number % 2], &number.to_string()]).inc();
+    }
+    for number in 0..100 {
+        hits.with([&format!("/{number}"), "500", &(number % 20).to_string()]).inc();
+    }
+
+    let text = registry.render();
+    let failures = text.lines().filter(|line| line.contains("status=\"500\""));
+    let counts = failures.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap());
+    assert_eq!(counts.sum::<u64>(), 100, "{text}");
+}
+
+#[test]
 fn a_collector_cannot_export_a_long_label_value() {
     let collector =
         |metrics: &mut Collection| metrics.gauge("open", "Open.", &[("path", &long(1))], 1.0);

@@ -62,7 +62,11 @@ impl<M> Overflow<M> {
         // A series that has lost a long value may keep all its other labels.
         let mut lost = usize::from(!was_too_long);
         loop {
-            if lost > self.dropped.len() {
+            if lost > 0 && self.dropped.is_empty() {
+                // Long values have used up the room. Their label is empty in the series so far, so
+                // it would pass for the least varied one.
+                self.dropped.extend(self.too_long.first());
+            } else if lost > self.dropped.len() {
                 let full = Vec::from_iter(self.series.iter().map(|series| &series.labels));
                 self.dropped.push(most_varied(names, &self.dropped, &full));
             }
