@@ -39,7 +39,7 @@ use crate::Exception;
 /// }
 /// ```
 ///
-/// The guide's [Runtimes: Browsers and Node] section has a policy whose calls await a promise.
+/// The guide's [Runtimes: Browsers and Node] section links to a policy whose calls await a promise.
 ///
 /// [Runtimes: Browsers and Node]: ../mtaio/guide/runtimes/index.html#browsers-and-node
 #[doc(alias = "SendWrapper")]

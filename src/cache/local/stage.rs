@@ -57,8 +57,7 @@ impl<S, L: Listener + Clone> Builder<S, L> {
     pub fn cache<K, V, H>(
         self,
         cache: &Arc<TtlCache<K, V, H>>,
-    ) -> Builder<Around<S, CacheStage<K, V, H>>, L>
-where {
+    ) -> Builder<Around<S, CacheStage<K, V, H>>, L> {
         self.stage(CacheStage { cache: Arc::clone(cache) })
     }
 }
