@@ -20,6 +20,9 @@ pub trait Reload {
     /// Checks the fields of this `name` that differ between the `old` and the `new` settings, and
     /// returns a function that applies them. If `old` lacks the name, all fields are applied.
     ///
+    /// If an edit can move a component to another name, as with a tenant's plan, pass default
+    /// settings on as `old`. Otherwise, the component keeps the settings of its earlier name.
+    ///
     /// # Errors
     ///
     /// [`ConfigError`] if `new` has no settings of this name, or if the component rejects them.
