@@ -188,6 +188,11 @@ impl<'a> Dispatch<'a> {
         self.report.dropped = true;
         discard(self.concurrent.take());
         memory.calls.drain(..).for_each(discard);
+
+        // A view is cancelled together with its emitter, which logs that.
+        if let Some(event) = self.event.as_ref().filter(|_| !self.registry.is_view) {
+            self.registry.losses.on_cancel(&event.event);
+        }
         self.end(None);
     }
 

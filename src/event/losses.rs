@@ -4,7 +4,7 @@ use super::counts::Counts;
 use super::event::AnyEvent;
 use crate::log;
 
-/// Counts and logs the events that an emitter's buffers lose.
+/// Counts and logs the events that an emitter's buffers and cancelled emits lose.
 ///
 /// The counts are per event name and not per buffer, so that many subscribers can't flood the log.
 #[derive(Default)]
@@ -13,6 +13,7 @@ pub(super) struct Losses {
     overflows: Counts<String>,
     /// Subscribers that were dropped with unread events, by the name of the oldest event.
     abandoned: Counts<String>,
+    cancelled: Counts<String>,
 }
 
 impl Losses {
@@ -30,6 +31,14 @@ impl Losses {
     pub(super) fn on_unread(&self, oldest: &AnyEvent, unread: usize) {
         if let Some(count) = self.abandoned.add(oldest.name()) {
             log::events_unread(oldest.name(), unread, count);
+        }
+    }
+
+    /// Records that an emit was dropped before all of its handlers had finished.
+    #[cold]
+    pub(super) fn on_cancel(&self, event: &AnyEvent) {
+        if let Some(count) = self.cancelled.add(event.name()) {
+            log::emit_cancelled(event.name(), count);
         }
     }
 

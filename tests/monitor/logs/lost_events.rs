@@ -1,4 +1,4 @@
-//! Events and messages that a buffer loses are logged and counted.
+//! Events and messages that a buffer or a cancelled emit loses are logged and counted.
 
 use futures::{FutureExt, StreamExt as _, stream};
 use mtaio::event::{SharedEvent, Topics};
@@ -12,6 +12,7 @@ use super::logged;
 const OVERFLOWED: &str = "WARN [] a full buffer dropped events: use Overflow::Block to lose none";
 const UNREAD: &str = "WARN [] a subscriber was dropped with unread events: read its stream to the \
                       end, or await its shutdown";
+const CANCELLED: &str = "WARN [] an emit was cancelled before all handlers had finished";
 const MISSED: &str = "WARN [] a full subscriber missed items: use Overflow::Block to lose none";
 
 async fn emit(emitter: &EventEmitter, name: &'static str, count: u32) {
@@ -82,6 +83,22 @@ fn a_subscriber_that_is_dropped_with_unread_events_is_logged() {
     let expected =
         ["event=\"streamed\" unread=1 subscribers=1", "event=\"buffered\" unread=3 subscribers=1"];
     assert_eq!(starting_with(&lines, UNREAD), expected);
+}
+
+#[test]
+fn cancelled_emits_are_logged_whenever_their_count_doubles() {
+    let (lines, _) = logged(async |_| {
+        let emitter = EventEmitter::new();
+        let odd = emitter.named::<u32>("order").filter(|number| number % 2 == 1);
+        odd.on(async |_: &u32| std::future::pending::<()>().await);
+
+        for number in 0..10_u32 {
+            let report = emitter.emit_named("order", number).now_or_never();
+            assert_eq!(report.is_none(), number % 2 == 1);
+        }
+        assert_eq!(emitter.stats().dropped, 5);
+    });
+    assert_eq!(lines, [1, 2, 4].map(|n| format!("{CANCELLED} event=\"order\" cancelled={n}")));
 }
 
 #[test]
