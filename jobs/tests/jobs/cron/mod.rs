@@ -2,3 +2,4 @@
 
 mod overlap;
 mod schedules;
+mod versions;
