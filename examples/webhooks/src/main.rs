@@ -1,16 +1,16 @@
 //! The service on tokio, or on smol with `--runtime smol`:
 //!
 //! ```text
-//! cargo run -p webhooks
+//! ADMIN_PASSWORD=<secret> cargo run -p webhooks
 //! curl -d '{"event": "1", "customer": "ada", "url": "http://localhost:9000", "body": "hi"}' \
 //!     -H 'content-type: application/json' http://localhost:8080/events
 //! ```
 //!
 //! The admin page is at `http://localhost:8080/admin`. README.md explains how to run several replicas.
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{env, io};
 
 use lexopt::{Arg, Parser, ValueExt};
 use mtaio::settings::{SettingsFile, WithRest};
@@ -55,6 +55,12 @@ async fn run(
     service.migrate(rt).await?;
     let hooks = Webhooks::open(rt, &settings.current(), &service)?;
 
+    let mut routes = hooks.routes();
+    match env::var("ADMIN_PASSWORD") {
+        Ok(password) => routes = routes.merge(hooks.admin_routes(&password)?),
+        Err(_) => eprintln!("the admin pages are off: set ADMIN_PASSWORD to serve them"),
+    }
+
     let stop = CancellationToken::new();
     let tasks = Supervisor::new(rt, &stop);
     let server =
@@ -62,7 +68,7 @@ async fn run(
     println!("listening on {}", server.local_addr());
 
     // Accepted events are in the store, so the workers don't have to outlast the server.
-    tasks.try_spawn_once("server", server.serve(hooks.routes(), &stop));
+    tasks.try_spawn_once("server", server.serve(routes, &stop));
     tasks.try_spawn_once("jobs", async move { hooks.deliver(&stop).await.into_result().map(drop) });
     Ok(tasks.run_until(signal, Duration::from_secs(15)).await?)
 }

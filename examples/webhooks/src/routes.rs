@@ -8,10 +8,11 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
+use mtaio::ConfigError;
 use mtaio::time::timeout;
+use mtaio_jobs::admin::{Admin, AdminBuilder};
 use mtaio_jobs::{JobState, PushError};
 use mtaio_postgres::PushInTx;
-use serde::Serialize;
 
 use crate::jobs::{Broadcast, Delivery, Ping, Replay};
 use crate::postgres::{self, Database};
@@ -20,7 +21,7 @@ use crate::{AnyError, Webhooks};
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Webhooks {
-    /// The routes for events and for administrators. They have no authentication, so protect them.
+    /// The routes for your other services. They have no authentication, so protect them.
     pub fn routes(&self) -> Router {
         Router::new()
             .route("/events", post(accept))
@@ -28,10 +29,6 @@ impl Webhooks {
             .route("/pings", post(ping))
             .route("/pings/{id}", get(ping_result))
             .route("/customers/{customer}/replay", post(replay))
-            .nest_service("/admin", self.deliveries_admin.clone())
-            .nest_service("/jobs", self.jobs_admin.clone())
-            .route("/dead", get(dead))
-            .route("/dead/{id}/repeat", post(repeat))
             .route("/live", get(async |State(hooks): State<Self>| Html(hooks.page.html())))
             .route(
                 "/live.json",
@@ -40,6 +37,15 @@ impl Webhooks {
                 }),
             )
             .with_state(self.clone())
+    }
+
+    /// The admin pages. Use a long, random password, and serve them over TLS.
+    pub fn admin_routes(&self, password: &str) -> Result<Router, ConfigError> {
+        let build = |admin: AdminBuilder| admin.password(password).allow_actions().build();
+        let deliveries = Admin::builder().queue(self.jobs.queue::<Delivery>()?);
+        Ok(Router::new()
+            .nest_service("/admin", build(deliveries.title("webhooks"))?)
+            .nest_service("/jobs", build(self.jobs.admin().title("webhooks: all jobs"))?))
     }
 }
 
@@ -106,32 +112,6 @@ async fn replay(
 ) -> Result<StatusCode, Failure> {
     hooks.jobs.push(&Replay { customer }).await?;
     Ok(StatusCode::ACCEPTED)
-}
-
-/// A delivery that failed permanently, as shown to administrators.
-#[derive(Serialize)]
-struct DeadDelivery {
-    id: String,
-    attempts: u32,
-    error: String,
-    delivery: Option<Delivery>,
-}
-
-async fn dead(State(hooks): State<Webhooks>) -> Result<Json<Vec<DeadDelivery>>, Failure> {
-    let deliveries = hooks.jobs.queue::<Delivery>()?;
-    let shown = deliveries.dead(0, 100).await?.into_iter().map(|job| {
-        let delivery = deliveries.decode(&job).ok();
-        DeadDelivery { id: job.id, attempts: job.attempts, error: job.error, delivery }
-    });
-    Ok(Json(shown.collect()))
-}
-
-async fn repeat(
-    State(hooks): State<Webhooks>,
-    Path(id): Path<String>,
-) -> Result<StatusCode, Failure> {
-    let was_dead = hooks.jobs.queue::<Delivery>()?.retry(&id).await?;
-    Ok(if was_dead { StatusCode::ACCEPTED } else { StatusCode::NOT_FOUND })
 }
 
 /// The error of a request: 400 for an invalid job, and 503 for anything that the sender should retry.

@@ -4,16 +4,18 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use axum::Router;
-use axum::http::StatusCode;
+use axum::body::Body;
+use axum::http::{Request, StatusCode};
 use axum::routing::post;
 use mtaio::{CancellationToken, RuntimeExt};
 use mtaio_jobs::MemoryStore;
 use mtaio_sim::Sim;
 use mtaio_sim::net::Net;
 use serde_json::Value;
+use tower::ServiceExt;
 use webhooks::Webhooks;
 
-use crate::{call, serve, settings, submit};
+use crate::{PASSWORD, call, serve, settings, submit};
 
 async fn admin(hooks: &Webhooks, method: &str, path: &str) -> Value {
     let (status, body) = call(hooks, method, &format!("/admin/queues{path}"), String::new()).await;
@@ -29,6 +31,20 @@ fn the_page_is_served_with_and_without_a_trailing_slash() {
         for path in ["/admin", "/admin/", "/admin?from=bookmark"] {
             let (status, page) = call(&hooks, "GET", path, String::new()).await;
             assert!(status == 200 && page.contains(r#"["deliveries"]"#), "{path}: {status}");
+        }
+    });
+}
+
+#[test]
+fn jobs_are_shown_only_with_the_password() {
+    Sim::run(0, |rt| async move {
+        let host = Net::new(&rt).host("webhooks");
+        let hooks = Webhooks::new(&host, &settings().service, MemoryStore::new()).unwrap();
+        for path in ["/admin/queues", "/jobs/queues"] {
+            let get = || Request::get(path).body(Body::empty()).unwrap();
+            let admin = hooks.admin_routes(PASSWORD).unwrap();
+            assert_eq!(hooks.routes().oneshot(get()).await.unwrap().status(), 404, "{path}");
+            assert_eq!(admin.oneshot(get()).await.unwrap().status(), 401, "{path}");
         }
     });
 }

@@ -18,6 +18,7 @@ use webhooks::Webhooks;
 
 use crate::{call, serve, settings, submit};
 
+const DEAD: &str = "/admin/queues/deliveries/jobs?state=dead";
 const EVENTS: usize = 20;
 
 #[derive(Clone)]
@@ -81,17 +82,19 @@ fn one_customer_delays_no_other() {
 
         rt.sleep(Duration::from_secs(2)).await;
         assert_eq!(count("healthy"), EVENTS, "a healthy customer should not be delayed by others");
-        let (_, dead) = call(&hooks, "GET", "/dead", String::new()).await;
+        let (_, dead) = call(&hooks, "GET", DEAD, String::new()).await;
         assert!(dead.contains("bad-url") && dead.contains("status 410"), "{dead}");
         rt.sleep(Duration::from_secs(20 * 3_600)).await;
         assert_eq!((count("busy"), count("slow"), count("failing")), (EVENTS, EVENTS, 0));
 
         // Dead deliveries wait for an administrator.
-        let (_, dead) = call(&hooks, "GET", "/dead", String::new()).await;
+        let (_, dead) = call(&hooks, "GET", DEAD, String::new()).await;
         assert!(dead.contains("status 500"), "{dead}");
         customers.fixed.cancel();
-        assert_eq!(call(&hooks, "POST", "/dead/failing-0/repeat", String::new()).await.0, 202);
-        assert_eq!(call(&hooks, "POST", "/dead/nobody/repeat", String::new()).await.0, 404);
+        for (id, status) in [("failing-0", 200), ("nobody", 404)] {
+            let path = format!("/admin/queues/deliveries/jobs/{id}/retry");
+            assert_eq!(call(&hooks, "POST", &path, String::new()).await.0, status);
+        }
         rt.sleep(Duration::from_secs(3_600)).await;
         assert!(count("failing") > 0);
         stop.cancel();

@@ -23,6 +23,11 @@ use mtaio_sim::net::Host;
 use tower::ServiceExt;
 use webhooks::{Service, Webhooks};
 
+const PASSWORD: &str = "secret";
+
+/// The `Authorization` header with [`PASSWORD`].
+const LOGIN: &str = "Basic OnNlY3JldA==";
+
 fn settings() -> WithRest<Service> {
     toml::from_str(include_str!("../../webhooks.toml")).unwrap()
 }
@@ -34,9 +39,15 @@ fn serve(host: &Host, router: Router) {
 }
 
 async fn call(hooks: &Webhooks, method: &str, path: &str, body: String) -> (u16, String) {
-    let request =
+    let mut routes = hooks.routes();
+    let mut request =
         Request::builder().method(method).uri(path).header("content-type", "application/json");
-    let response = hooks.routes().oneshot(request.body(Body::from(body)).unwrap()).await.unwrap();
+    if path.starts_with("/admin") || path.starts_with("/jobs") {
+        routes = routes.merge(hooks.admin_routes(PASSWORD).unwrap());
+        request = request.header("authorization", LOGIN);
+    }
+
+    let response = routes.oneshot(request.body(Body::from(body)).unwrap()).await.unwrap();
     let status = response.status().as_u16();
     (status, String::from_utf8(response.collect().await.unwrap().to_bytes().into()).unwrap())
 }

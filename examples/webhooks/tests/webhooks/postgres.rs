@@ -15,6 +15,8 @@ use mtaio::{CancellationToken, Network, RuntimeExt};
 use mtaio_hyper::{Client, Server};
 use serde_json::json;
 
+use crate::{LOGIN, PASSWORD};
+
 /// A process that is killed when this is dropped.
 struct Replica {
     process: Child,
@@ -33,6 +35,7 @@ impl Replica {
         .unwrap();
         let process = Command::new(env!("CARGO_BIN_EXE_webhooks"))
             .arg(path)
+            .env("ADMIN_PASSWORD", PASSWORD)
             .args(["--runtime", runtime])
             .spawn();
         Self { process: process.unwrap(), address }
@@ -52,6 +55,7 @@ impl Replica {
             assert_eq!(self.process.try_wait().unwrap(), None, "the replica has exited");
             let request =
                 Request::builder().method(method).uri(format!("http://{}{path}", self.address));
+            let request = request.header("authorization", LOGIN);
             let request =
                 request.header("content-type", "application/json").body(body.clone()).unwrap();
             let response = client.send(request).await.ok();
