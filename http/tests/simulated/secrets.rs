@@ -110,6 +110,20 @@ fn an_error_that_quotes_no_url_stays_the_source() {
     });
 }
 
+/// `mtaio-hyper`'s errors are of this kind.
+#[test]
+fn an_error_that_quotes_only_a_host_stays_the_source() {
+    Sim::run(0, async |rt| {
+        let http = service_fn(|_: Request<Body>| {
+            let error = Quoting("http://a.test:80".into(), io::ErrorKind::ConnectionRefused.into());
+            ready(Err::<Response<Body>, _>(error))
+        });
+        let client = ClientLayer::new(&rt).unwrap().wrap(http);
+        let error = client.send(request(Method::GET, "http://a.test")).await.unwrap_err();
+        assert!(find_cause::<Quoting>(&error).is_some());
+    });
+}
+
 #[test]
 fn a_client_shows_only_the_hosts_of_its_upstreams() {
     Sim::run(0, async |rt| {
