@@ -25,6 +25,9 @@ const ALL_KEYS: i64 = 1;
 const DENIED: i64 = 2;
 const VOLATILE: i64 = 3;
 
+/// The user may not run the check's script at all.
+const NO_EVALSHA: i64 = -1;
+
 /// Serves requests for a minute under each policy, and returns the warnings.
 fn warnings(policies: &[i64]) -> Vec<String> {
     let log = Recorder::warnings();
@@ -37,6 +40,13 @@ fn warnings(policies: &[i64]) -> Vec<String> {
         let current = Arc::clone(&policy);
         redis.script(CHECK, "any hash", move |_| {
             Reply::Array(vec![Reply::Integer(current.load(Ordering::Relaxed))])
+        });
+
+        let current = Arc::clone(&policy);
+        redis.intercept(move |command| {
+            let is_denied =
+                command[0] == b"EVALSHA" && current.load(Ordering::Relaxed) == NO_EVALSHA;
+            is_denied.then(|| Reply::Error("NOPERM this user may not run 'evalsha'".into()))
         });
 
         let host = net.host("api");
@@ -70,6 +80,8 @@ fn each_change_to_an_evicting_policy_is_logged_once() {
 
 #[test]
 fn a_hidden_policy_is_logged_once() {
-    let warnings = warnings(&[DENIED, DENIED]);
-    assert!(matches!(&warnings[..], [text] if text.contains("allow `INFO`")), "{warnings:?}");
+    for denial in [DENIED, NO_EVALSHA] {
+        let warnings = warnings(&[denial, denial]);
+        assert!(matches!(&warnings[..], [text] if text.contains("allow `INFO`")), "{warnings:?}");
+    }
 }
