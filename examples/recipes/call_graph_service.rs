@@ -12,7 +12,7 @@ use axum::{Router, body::Body, extract::State, routing::any};
 use bytes::Bytes;
 use http::{Request, Response, StatusCode, request::Parts};
 use mtaio::policy::{DynPolicy, Endpoints, Policy, PolicySettings, Retry, Verdict};
-use mtaio::{Runtime, limit::ConcurrencyLimiter};
+use mtaio::{CancellationToken, Runtime, limit::ConcurrencyLimiter, supervisor::Supervisor};
 use mtaio_http::client::{BaseUrl, ClientError, Failure};
 use mtaio_http::{ClientLayer, ClientService, Convert, ReceiveDeadline, SendDeadline};
 use mtaio_http::{deadline::SendDeadlineService, server::RejectLayer};
@@ -36,7 +36,11 @@ async fn main() -> anyhow::Result<()> {
     let router = protect(&rt, router, OWN_LIMIT, PEAK_PER_SECOND)?;
 
     let listener = tokio::net::TcpListener::bind("127.0.0.1:8080").await?;
-    Ok(axum::serve(listener, router).with_graceful_shutdown(shutdown_signal()?).await?)
+    let stop = CancellationToken::new();
+    let server = axum::serve(listener, router).with_graceful_shutdown(stop.cancelled());
+    let tasks = Supervisor::new(&rt, &stop);
+    tasks.try_spawn_once("server", server.into_future());
+    Ok(tasks.run_until(shutdown_signal()?, Duration::from_secs(8)).await?)
 }
 
 /// Your handler. An error of `call` is already the right status for your own caller.

@@ -95,6 +95,17 @@ async fn a_connection_that_is_kept_alive_does_not_delay_the_shutdown() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_client_that_stalls_in_its_headers_does_not_block_the_exit() {
+    let start = tokio::time::Instant::now();
+    let mut connection = tokio::net::connect();
+    connection.write_all(b"POST /payments HTTP/1.1\r\n").await.unwrap();
+
+    let error = finish(main()).await.unwrap_err();
+    assert!(error.to_string().contains("server"), "{error}");
+    assert_eq!(start.elapsed().as_secs(), 3_608);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_retry_reaches_the_database_again_after_a_lost_confirmation_or_a_late_commit() {
     DATABASE.inject(Fault::LoseResponse, 1..=1);
     DATABASE.inject(Fault::CommitAfter(2 * MINUTE), 3..=3);

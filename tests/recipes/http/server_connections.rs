@@ -1,5 +1,6 @@
 //! The whole server, with clients that keep their connections alive. It is shut down after an hour.
 
+use ::tokio::io::AsyncWriteExt;
 use ::tokio::time::{Instant, sleep};
 
 use crate::support::net::{connect, get_status};
@@ -27,6 +28,17 @@ async fn idle_connections_hold_no_permits_and_do_not_delay_the_shutdown() {
     };
     finish(futures::future::join(main(), clients)).await.0.unwrap();
     assert_eq!((idle.len(), start.elapsed().as_secs()), (160, 3_600));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_client_that_stalls_in_its_headers_does_not_block_the_exit() {
+    let start = Instant::now();
+    let mut connection = connect();
+    connection.write_all(b"GET /users/1 HTTP/1.1\r\n").await.unwrap();
+
+    let error = finish(main()).await.unwrap_err();
+    assert!(error.to_string().contains("server"), "{error}");
+    assert_eq!(start.elapsed().as_secs(), 3_608);
 }
 
 #[tokio::test(start_paused = true)]
