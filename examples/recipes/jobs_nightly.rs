@@ -29,6 +29,7 @@ async fn write(report: Job<Report>, _context: ()) -> anyhow::Result<()> {
 async fn main() -> anyhow::Result<()> {
     tracing_subscriber::fmt::init(); // Logs failed attempts and dead jobs.
     let rt = Tokio::current()?;
+    // Run Redis with `appendonly yes`. Otherwise, its crash silently loses the latest jobs.
     let node = RedisNode::builder("redis://localhost".parse()?).connect(&rt)?;
     let jobs = Jobs::builder(&rt, RedisJobs::new(&node)).register(write).build()?;
     let stop = CancellationToken::new();
