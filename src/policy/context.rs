@@ -18,6 +18,16 @@ pub struct CallContext {
     pub(super) failure_text: Option<FailureText>,
 }
 
+impl CallContext {
+    /// Returns whether the call chooses among endpoints.
+    #[inline(always)]
+    pub(super) fn has_route(self) -> bool {
+        // Destructuring lets the compiler remove the drop of a context that is always empty.
+        let Self { route, .. } = self;
+        route.is_some()
+    }
+}
+
 /// The text that a retry logs for a call's latest failure, if its error has no room for its cause.
 #[derive(Clone, Debug)]
 #[doc(hidden)]
