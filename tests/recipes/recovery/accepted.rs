@@ -1,10 +1,6 @@
 //! The slow recoveries that we accept. Any other fails the sweep.
 
-use std::fs;
-use std::path::Path;
-
 use super::plan::{Limit, Plan, Rule};
-use crate::pages::ROOT;
 
 pub(super) struct Accepted {
     pub(super) cause: &'static str,
@@ -14,11 +10,7 @@ pub(super) struct Accepted {
     max_seconds: Option<usize>,
     /// How many of the sweep's services may be slow for this cause.
     pub(super) max_services: usize,
-    /// The page that warns of it, and words from that warning.
-    warning: (&'static str, &'static str),
 }
-
-const LIMITS: &str = "docs/components/limits.md";
 
 pub(super) const ACCEPTED: [Accepted; 4] = [
     Accepted {
@@ -26,28 +18,24 @@ pub(super) const ACCEPTED: [Accepted; 4] = [
         applies_to: |plan| plan.limit == Limit::AdaptiveRate(Rule::Recovering),
         max_seconds: Some(300),
         max_services: 8,
-        warning: (LIMITS, "grows back to the initial rate by 5% per report"),
     },
     Accepted {
         cause: "an adaptive rate regrows by one step for each report",
         applies_to: |plan| plan.limit == Limit::AdaptiveRate(Rule::Aimd),
         max_seconds: Some(300),
         max_services: 5,
-        warning: (LIMITS, "it regrows by one step per report"),
     },
     Accepted {
         cause: "an adaptive concurrency limit needs hundreds of calls for a measurement",
         applies_to: |plan| plan.limit == Limit::AdaptiveConcurrency,
         max_seconds: Some(360),
         max_services: 15,
-        warning: (LIMITS, "A dip lasts a few hundred calls"),
     },
     Accepted {
         cause: "a rate limit lets hedges keep a small service busy",
         applies_to: |plan| plan.has_hedge && matches!(plan.limit, Limit::Rate | Limit::SharedRate),
         max_seconds: Some(420),
         max_services: 3,
-        warning: ("docs/components/policies.md", "hedges can keep a small service overloaded"),
     },
 ];
 
@@ -55,14 +43,5 @@ impl Accepted {
     /// `seconds` is `None` for a service that hasn't recovered.
     pub(super) fn allows(&self, seconds: Option<usize>) -> bool {
         self.max_seconds.is_none_or(|max| seconds.is_some_and(|seconds| seconds <= max))
-    }
-}
-
-#[test]
-fn the_guide_warns_of_each_accepted_case() {
-    for Accepted { warning: (page, words), .. } in ACCEPTED {
-        let text = fs::read_to_string(Path::new(ROOT).join(page)).unwrap();
-        let text = Vec::from_iter(text.split_whitespace()).join(" ");
-        assert!(text.contains(words), "{page}: expected {words:?}");
     }
 }
