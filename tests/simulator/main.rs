@@ -1,5 +1,3 @@
-//! The simulator itself, the planted bugs that it must find, and the conformance suite for adapters.
+//! The simulator itself. The bugs that it must find are in `tests/planted`.
 
-mod adapter_conformance;
 mod guarantees;
-mod planted_bugs;

@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use std::{env, fs};
 
 fn main() -> Result<(), Box<dyn Error>> {
-    println!("cargo::rerun-if-changed=README.md");
+    println!("cargo::rerun-if-changed=../../README.md");
     let out = PathBuf::from(env::var("OUT_DIR")?);
-    let readme = fs::read_to_string("README.md")?;
+    let readme = fs::read_to_string("../../README.md")?;
 
     let section = readme.split("\n## ").find(|section| section.starts_with("Patterns"));
     let rows = section.ok_or("README.md: expected a section named Patterns")?.lines();
@@ -16,8 +16,9 @@ fn main() -> Result<(), Box<dyn Error>> {
     let names: Vec<_> = names.collect();
     println!("cargo::rustc-env=PATTERNS={}", names.join(" "));
 
-    let patterns = names.iter().map(|name| (".", *name));
-    let others = [(".", "analytics_client"), ("../store-redis/examples", "layered_redis")];
+    let patterns = names.iter().map(|name| ("../..", *name));
+    let others =
+        [("../..", "analytics_client"), ("../../../store-redis/examples", "layered_redis")];
     for (folder, name) in patterns.chain(others) {
         let file = format!("{folder}/{name}.rs");
         println!("cargo::rerun-if-changed={file}");

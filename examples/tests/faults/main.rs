@@ -56,7 +56,7 @@ const PATTERNS: &str = env!("PATTERNS");
 #[test]
 fn every_pattern_is_tested() {
     for name in PATTERNS.split(' ') {
-        let path = format!("{}/tests/faults/{name}.rs", env!("CARGO_MANIFEST_DIR"));
+        let path = format!("{}/{name}.rs", env!("CARGO_MANIFEST_DIR"));
         let tests = fs::read_to_string(&path).unwrap_or_default();
         let is_tested = tests.contains(&format!("example!({name:?});"))
             && tests.contains("#[test]")

@@ -1,6 +1,6 @@
 //! Simulated tests on real components, each with one ordinary mistake and a corrected twin.
 //!
-//! They check what a user sees when a test fails. The planted bugs of `tests/simulator` can't, since
+//! They check what a user sees when a test fails. The planted bugs of `tests/planted` can't, since
 //! they are small, and use neither jitter nor ids. `runtime-sim/docs/corpus.md` lists the checks.
 
 /// Defines a test for each mistaken scenario, from its diagnosis, the user's panic if there is one,

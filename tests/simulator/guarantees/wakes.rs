@@ -1,4 +1,4 @@
-//! What counts as a lost wakeup, with and without periodic timers. See `tests/simulator/planted_bugs` for more.
+//! What counts as a lost wakeup, with and without periodic timers. See `tests/planted` for more.
 
 use std::future::{Future, poll_fn};
 use std::sync::{Arc, Mutex};

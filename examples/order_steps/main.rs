@@ -2,9 +2,10 @@
 //! skips the steps that are done, and a cancelled order is refunded.
 //!
 //! ```text
-//! cargo run --example order_steps -- --runtime smol
+//! cargo run -p order-steps --example order_steps -- --runtime smol
 //! ```
 
+#[path = "../common/mod.rs"]
 mod common;
 
 use std::collections::BTreeMap;

@@ -112,7 +112,7 @@ fn the_docs_show_what_is_found() {
     assert!(right * 100 >= all * 95, "{right} of {all} are found with the right diagnosis");
     assert!(median <= 20, "the median schedule has {median} deviations");
 
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("runtime-sim/docs/corpus.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../runtime-sim/docs/corpus.md");
     let mut docs = fs::read_to_string(&path).unwrap();
     if write {
         docs = with_table(&docs, &total, &rows, slowest);
