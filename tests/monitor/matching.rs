@@ -7,7 +7,7 @@ use mtaio::monitor::{
 };
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
-use mtaio_test::{eventually, in_virtual_time, ms, on_every_runtime, scaled};
+use mtaio_test::{eventually, first_seeds, in_virtual_time, ms, on_every_runtime, scaled};
 use serde_json::Value;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -270,7 +270,7 @@ fn word(rt: &Sim, letters: &[char]) -> String {
 
 #[test]
 fn random_selections_equal_the_series_that_the_reference_selects() {
-    Sim::explore(Explore::new().seeds(0..scaled(200)), compare_with_the_reference);
+    Sim::explore(Explore::new().seeds(first_seeds(scaled(200))), compare_with_the_reference);
 }
 
 /// Each selection must equal the unselected signal, filtered by the reference. Series appear late,

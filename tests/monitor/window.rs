@@ -5,7 +5,7 @@ use std::time::Duration;
 use mtaio::monitor::{Histogram, HistogramOptions, Registry, Value};
 use mtaio::{Instant, Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
-use mtaio_test::{ms, on_every_runtime};
+use mtaio_test::{first_seeds, ms, on_every_runtime};
 
 use crate::profiler::{ByHand, by_hand};
 
@@ -32,7 +32,7 @@ on_every_runtime!(seeds = 10; old_values_leave_the_window);
 /// `recent` has all values of the window, and none that is older by more than one step.
 #[test]
 fn recent_values_are_those_of_the_window() {
-    Sim::explore(Explore::new().seeds(0..200), |rt| async move {
+    Sim::explore(Explore::new().seeds(first_seeds(200)), |rt| async move {
         let below = |n: u64| (rt.entropy() >> 33) % n;
         let length = Duration::from_nanos([1, 5, 6, 1_000, 60_000_000_000][below(5) as usize]);
         let options = HistogramOptions::new().window(&rt, length);

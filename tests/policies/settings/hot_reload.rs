@@ -18,8 +18,8 @@ use mtaio::settings::{CacheSettings, ServiceSettings, WindowSettings};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Cancel, Explore, Schedule, Sim};
 use mtaio_test::{
-    FAULTS, Host, LONG, TokioCurrentThread, WORKER, done_or_dropped, in_virtual_time, ms,
-    on_every_runtime, poll_once,
+    FAULTS, Host, LONG, TokioCurrentThread, WORKER, done_or_dropped, first_seeds, in_virtual_time,
+    ms, on_every_runtime, poll_once,
 };
 
 /// The components of a service, all in use.
@@ -216,8 +216,9 @@ async fn nothing_is_lost_when_settings_change<R: Runtime>(rt: R) {
 /// With fewer seeds than other tests, since a run has many awaits.
 #[test]
 fn nothing_is_lost_wherever_callers_are_dropped() {
-    let explore =
-        || Explore::new().max_polls(50_000).seeds(0..5).cancel(Cancel::AtEveryAwait(WORKER));
+    let explore = || {
+        Explore::new().max_polls(50_000).seeds(first_seeds(5)).cancel(Cancel::AtEveryAwait(WORKER))
+    };
     for explore in [explore(), explore().schedule(Schedule::Pct(2)).faults(FAULTS)] {
         Sim::explore(explore, nothing_is_lost_when_settings_change);
     }

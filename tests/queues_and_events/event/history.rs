@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use allocation_counter::measure;
 use mtaio::event::{EventEmitter, Pattern};
 use mtaio_sim::{Explore, Sim};
-use mtaio_test::{block_on, scaled};
+use mtaio_test::{block_on, first_seeds, scaled};
 
 use crate::event::journal::Number;
 use crate::queue::below;
@@ -28,7 +28,7 @@ fn pattern(rt: &Sim) -> String {
 /// The number of patterns grows from none to dozens, so both ways to find them are covered.
 #[test]
 fn recent_events_match_a_model() {
-    Sim::explore(Explore::new().seeds(0..scaled(50)), |rt| async move {
+    Sim::explore(Explore::new().seeds(first_seeds(scaled(50))), |rt| async move {
         let emitter = EventEmitter::new();
         let mut model = BTreeMap::<String, (usize, Vec<(u32, String)>)>::new();
         let matches = |pattern: &str, name: &str| Pattern::new(pattern).unwrap().matches(name);

@@ -9,6 +9,7 @@ use mtaio::event::{
     AnyEvent, Event, EventEmitter, Listen, Listener, Priority, Subscription, View, WeakEmitter,
 };
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::first_seeds;
 
 use crate::event::journal::Journal;
 
@@ -210,7 +211,7 @@ async fn take_out(holds: &Holds, id: usize) {
 
 #[test]
 fn an_emitter_matches_a_list_model() {
-    Sim::explore(Explore::new().seeds(0..50), |rt| async move {
+    Sim::explore(Explore::new().seeds(first_seeds(50)), |rt| async move {
         let below = |n: usize| (rt.entropy() % n as u64) as usize;
         let (emitter, journal) = (EventEmitter::new(), Journal::default());
         let (holds, views) = (Holds::default(), views(&emitter));

@@ -7,14 +7,14 @@ use std::task::Poll;
 use mtaio::Runtime;
 use mtaio::queue::{Closed, LifoQueue, PriorityQueue, PutError, Queue, TryGetError};
 use mtaio_sim::{Explore, Sim};
-use mtaio_test::{Wakes, poll_with};
+use mtaio_test::{Wakes, first_seeds, poll_with};
 
 use crate::queue::below;
 use crate::queue::model::{Line, Model};
 use crate::queue::subject::{BoxFuture, Item, Subject};
 
 fn explore<S: Subject>() {
-    Sim::explore(Explore::new().seeds(0..600), |rt| async move {
+    Sim::explore(Explore::new().seeds(first_seeds(600)), |rt| async move {
         let mut story = Story::<_, S>::new(rt);
         for _ in 0..120 {
             story.step();
@@ -26,7 +26,7 @@ fn explore<S: Subject>() {
 
 #[test]
 fn any_number_of_items_comes_by_priority_and_age() {
-    Sim::explore(Explore::new().seeds(0..200), |rt| async move {
+    Sim::explore(Explore::new().seeds(first_seeds(200)), |rt| async move {
         let queue = PriorityQueue::unbounded();
         let items: Vec<_> = (0..below(&rt, 400)).map(|number| (below(&rt, 50), number)).collect();
         items.iter().for_each(|&(priority, number)| queue.try_put(priority, number).unwrap());

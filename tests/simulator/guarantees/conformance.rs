@@ -7,6 +7,7 @@ use std::ops::Range;
 use mtaio_runtime::conformance::{Capability, Erased, Host, Suite};
 use mtaio_sim::net::Net;
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::first_seeds;
 
 /// Runs each check with the schedule of one seed. Tasks that a check leaves behind are allowed.
 struct Seed(u64);
@@ -50,11 +51,11 @@ impl Host for Networked {
     }
 }
 
-/// 20 seeds, times the factor in the environment, as in an exploration.
+/// 20 seeds in the gate, times the factor in the environment, as in an exploration.
 fn seeds() -> Range<u64> {
     let factor = env::var("MTAIO_SIM_SEEDS")
         .map_or(1, |factor| factor.parse().expect("MTAIO_SIM_SEEDS should be a number"));
-    0..20 * factor
+    first_seeds(20 * factor)
 }
 
 #[test]

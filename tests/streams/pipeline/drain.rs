@@ -9,13 +9,13 @@ use mtaio::time::{Deadline, timeout};
 use mtaio::{CancellationToken, Runtime, RuntimeExt};
 use mtaio_runtime::Ambient;
 use mtaio_sim::{Explore, Sim};
-use mtaio_test::{ms, on_every_runtime};
+use mtaio_test::{first_seeds, ms, on_every_runtime};
 
 use crate::pipeline::assert_conserved;
 
 #[track_caller]
 fn simulated<F: Future<Output = ()>>(scenario: impl Fn(Sim) -> F) {
-    Sim::explore(Explore::new().seeds(0..100), scenario);
+    Sim::explore(Explore::new().seeds(first_seeds(100)), scenario);
 }
 
 #[test]

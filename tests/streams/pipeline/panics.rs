@@ -11,7 +11,7 @@ use futures_util::{FutureExt as _, Stream, StreamExt as _, stream};
 use mtaio::pipeline::{Batch, Letter, Parallel, PipelineError, RunEnd, Stage, pipeline};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
-use mtaio_test::{LONG, ms, on_every_runtime};
+use mtaio_test::{LONG, first_seeds, ms, on_every_runtime};
 
 use crate::pipeline::assert_conserved;
 
@@ -336,7 +336,7 @@ async fn an_immediate_or_later_panic_of_the_body_is_reported<R: Runtime>(rt: R) 
 /// One stage panics while a later one waits: the report names the one that panicked.
 #[test]
 fn the_report_names_the_panicking_stage_and_not_a_waiting_one() {
-    Sim::explore(Explore::new().seeds(0..50), |rt| async move {
+    Sim::explore(Explore::new().seeds(first_seeds(50)), |rt| async move {
         let clock = rt.clone();
         let waits = async move |n: u64| {
             clock.sleep(ms(10)).await;

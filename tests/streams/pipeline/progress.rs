@@ -8,7 +8,7 @@ use mtaio::limit::ConcurrencyLimiter;
 use mtaio::pipeline::{Parallel, pipeline};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
-use mtaio_test::ms;
+use mtaio_test::{first_seeds, ms};
 
 #[test]
 fn forty_items_of_50_ms_with_a_body_of_50_ms() {
@@ -70,7 +70,7 @@ fn a_later_stage_that_waits_does_not_hold_up_those_before_it() {
 
 #[test]
 fn a_body_can_acquire_what_a_stage_holds() {
-    Sim::explore(Explore::new().seeds(0..50), |rt| async move {
+    Sim::explore(Explore::new().seeds(first_seeds(50)), |rt| async move {
         let one = ConcurrencyLimiter::new(&rt, 1).unwrap();
         let (clock, held) = (rt.clone(), one.clone());
         let stage = async move |n: u32| {

@@ -13,7 +13,8 @@ use mtaio::policy::Retry;
 use mtaio::{CancellationToken, DynRuntime, Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
 use mtaio_test::{
-    Alive, Census, WORKER, done_or_dropped, ms, on_every_real_runtime, scaled, survives,
+    Alive, Census, WORKER, done_or_dropped, first_seeds, ms, on_every_real_runtime, scaled,
+    survives,
 };
 
 use super::{Record, assert_conserved};
@@ -330,14 +331,14 @@ on_every_real_runtime!(
 
 #[test]
 fn healthy_runs_match_with_any_settings() {
-    Sim::explore(Explore::new().seeds(0..scaled(1_000)), |rt| {
+    Sim::explore(Explore::new().seeds(first_seeds(scaled(1_000))), |rt| {
         a_healthy_run_has_the_outputs_of_one_without_options(DynRuntime::new(&rt))
     });
 }
 
 #[test]
 fn failing_runs_keep_their_promises_with_any_settings() {
-    Sim::explore(Explore::new().seeds(0..scaled(3_000)), |rt| {
+    Sim::explore(Explore::new().seeds(first_seeds(scaled(3_000))), |rt| {
         every_item_has_one_outcome_however_the_run_ends(DynRuntime::new(&rt))
     });
 }

@@ -4,7 +4,7 @@ use futures_util::{StreamExt as _, stream};
 use mtaio::pipeline::{Batch, Emit, RunEnd, Transform, pipeline};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
-use mtaio_test::{ms, on_every_runtime};
+use mtaio_test::{first_seeds, ms, on_every_runtime};
 
 use crate::pipeline::assert_conserved;
 
@@ -106,7 +106,7 @@ async fn faults_of_transforms<R: Runtime>(rt: R) {
 
 #[test]
 fn a_batch_is_sent_after_its_delay() {
-    Sim::explore(Explore::new().seeds(0..50), |rt| async move {
+    Sim::explore(Explore::new().seeds(first_seeds(50)), |rt| async move {
         let clock = rt.clone();
         // At 0, 4, 8, .. 36 ms, and then never again.
         let source = stream::iter(0..10_u64).then(move |n| {

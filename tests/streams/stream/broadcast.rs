@@ -13,7 +13,8 @@ use mtaio::stream::Broadcast;
 use mtaio::{Ambient, Runtime, RuntimeExt, StreamExt};
 use mtaio_sim::{Explore, Sim};
 use mtaio_test::{
-    FAULTS, WORKER, Wakes, block_on, grows_with_the_work, ms, on_every_runtime, poll_with, survives,
+    FAULTS, WORKER, Wakes, block_on, first_seeds, grows_with_the_work, ms, on_every_runtime,
+    poll_with, survives,
 };
 
 use crate::stream::script::below;
@@ -85,8 +86,9 @@ fn a_stalled_lossy_reader_blocks_no_others_and_counts_missed_items() {
 
 #[test]
 fn readers_that_come_and_go_lose_nothing_for_the_others() {
-    let faulty = || Explore::new().seeds(0..200).faults(FAULTS);
-    for explore in [Explore::new().seeds(0..300), faulty(), faulty().rescue_before_time()] {
+    let faulty = || Explore::new().seeds(first_seeds(200)).faults(FAULTS);
+    for explore in [Explore::new().seeds(first_seeds(300)), faulty(), faulty().rescue_before_time()]
+    {
         Sim::explore(explore, |rt| async move {
             let (count, room) = (1 + below(&rt, 30) as u32, 1 + below(&rt, 5) as usize);
             let copies = source(&rt, count).broadcast(3, Overflow::Block(room)).unwrap();

@@ -9,7 +9,8 @@ use mtaio::policy::{Policy, Retry};
 use mtaio::{DynRuntime, Runtime, RuntimeExt, StreamExt};
 use mtaio_sim::{Explore, Sim};
 use mtaio_test::{
-    Census, Gate, WORKER, block_on, done_or_dropped, ms, on_every_real_runtime, scaled, survives,
+    Census, Gate, WORKER, block_on, done_or_dropped, first_seeds, ms, on_every_real_runtime,
+    scaled, survives,
 };
 
 use crate::stream::script::below;
@@ -80,7 +81,7 @@ fn the_order_survives_faults_and_being_dropped() {
 #[test]
 fn calls_start_as_early_as_the_model_allows() {
     const KEYS: u64 = 4;
-    Sim::explore(Explore::new().seeds(0..scaled(1_000)), |rt| async move {
+    Sim::explore(Explore::new().seeds(first_seeds(scaled(1_000))), |rt| async move {
         let lookahead = 1 + below(&rt, 12) as usize;
         let draw = |_| (below(&rt, KEYS), [0, 1, 2, 30][below(&rt, 4) as usize]);
         let items: Vec<(u64, u64)> = (0..40).map(draw).collect();

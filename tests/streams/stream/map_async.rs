@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use futures::{Stream, StreamExt as _, stream};
 use mtaio::{Instant, Runtime, RuntimeExt, StreamExt};
 use mtaio_sim::{Explore, Sim};
-use mtaio_test::{Census, Held, block_on, in_virtual_time, ms, on_every_runtime};
+use mtaio_test::{Census, Held, block_on, first_seeds, in_virtual_time, ms, on_every_runtime};
 
 use crate::stream::script::below;
 
@@ -118,7 +118,7 @@ fn captures_that_panic_when_they_are_cloned_cost_one_item() {
 /// holds, calls for one key don't overlap, and each item is returned once.
 #[test]
 fn every_order_keeps_its_promise() {
-    Sim::explore(Explore::new().seeds(0..200), |rt| async move {
+    Sim::explore(Explore::new().seeds(first_seeds(200)), |rt| async move {
         let (limit, count) = (1 + below(&rt, 6) as usize, below(&rt, 40));
         let census = Census::default();
         let times: Arc<Vec<u64>> = Arc::new((0..count).map(|_| below(&rt, 4)).collect());

@@ -7,7 +7,7 @@ use futures::{Stream, StreamExt as _};
 use mtaio::stream::TimeWindow;
 use mtaio::{Instant, Runtime, StreamExt};
 use mtaio_sim::{Explore, Sim};
-use mtaio_test::ms;
+use mtaio_test::{first_seeds, ms};
 
 use crate::stream::script::{Script, below};
 use crate::stream::time_reference::{self as reference, Out};
@@ -21,7 +21,7 @@ fn equals_reference<T, S>(
     T: Debug + PartialEq,
     S: Stream<Item = T>,
 {
-    Sim::explore(Explore::new().seeds(0..60), |rt| async move {
+    Sim::explore(Explore::new().seeds(first_seeds(60)), |rt| async move {
         for _ in 0..10 {
             let (script, settings) = (Script::draw(&rt), settings(&rt));
             // Times count from the start of each script.

@@ -6,7 +6,7 @@ use futures::{StreamExt as _, stream};
 use mtaio::time::timeout;
 use mtaio::{Runtime, RuntimeExt, StreamExt};
 use mtaio_sim::{Explore, Sim};
-use mtaio_test::{in_virtual_time, ms};
+use mtaio_test::{first_seeds, in_virtual_time, ms};
 
 use crate::stream::script::{Script, below, moment};
 
@@ -14,7 +14,7 @@ in_virtual_time!(seeds = 2; a_slow_consumer_gets_full_batches);
 
 #[test]
 fn batches_match_a_model_even_if_reads_are_cancelled() {
-    Sim::explore(Explore::new().seeds(0..100), |rt| async move {
+    Sim::explore(Explore::new().seeds(first_seeds(100)), |rt| async move {
         let script = Script::draw(&rt);
         let choices = [0, 1, 2, 3, 4, 7, 10, usize::MAX];
         let weights: Vec<_> = (0..40).map(|_| choices[below(&rt, 8) as usize]).collect();

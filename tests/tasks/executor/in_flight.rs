@@ -10,7 +10,7 @@ use allocation_counter::measure;
 use futures::{Stream, StreamExt as _, stream};
 use mtaio::{Runtime, RuntimeExt, StreamExt, TaskExecutor};
 use mtaio_sim::{Explore, Sim};
-use mtaio_test::{Gate, Wakes, poll_with};
+use mtaio_test::{Gate, Wakes, first_seeds, poll_with};
 
 /// A future that is ready after some steps, which others make.
 #[derive(Clone, Default)]
@@ -44,7 +44,7 @@ impl Steps {
 #[test]
 fn any_order_of_wakes_ends_every_future() {
     let below = |rt: &Sim, n: u64| rt.entropy() % n;
-    Sim::explore(Explore::new().seeds(0..100), |rt| async move {
+    Sim::explore(Explore::new().seeds(first_seeds(100)), |rt| async move {
         let all: Vec<_> = (0..60).map(|_| Steps::new(below(&rt, 4) as usize)).collect();
         let stepping = rt.spawn({
             let (rt, all) = (rt.clone(), all.clone());

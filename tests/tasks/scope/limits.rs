@@ -6,7 +6,7 @@ use std::time::Duration;
 use mtaio::scope::{CloseError, CloseFailure};
 use mtaio::{Ambient, Instant, ResourceScope, Runtime, RuntimeExt};
 use mtaio_sim::{Diagnosis, Explore, Sim};
-use mtaio_test::{Bomb, in_virtual_time, lets_others_run, poll_once};
+use mtaio_test::{Bomb, first_seeds, in_virtual_time, lets_others_run, poll_once};
 
 use crate::scope::probe::Journal;
 
@@ -88,7 +88,7 @@ in_virtual_time!(a_slow_flush_gets_half_of_the_time_however_many_resources_follo
 
 #[test]
 fn a_resource_always_gets_its_full_share() {
-    Sim::explore(Explore::new().seeds(0..200), |rt| async move {
+    Sim::explore(Explore::new().seeds(first_seeds(200)), |rt| async move {
         let limit = ms(64);
         let scope = ResourceScope::new(&rt).close_within(limit).unwrap();
         let draw = |_| ms(rt.entropy() % 40) + Duration::from_nanos(1);

@@ -6,6 +6,7 @@ use futures_util::StreamExt;
 use mtaio::time::{MissedTick, interval, timeout};
 use mtaio::{DynRuntime, Instant, Runtime, RuntimeExt};
 use mtaio_sim::{Diagnosis, Explore, Sim};
+use mtaio_test::first_seeds;
 
 use crate::time::{HOUR, ms};
 
@@ -74,7 +75,7 @@ fn delay_is_as_late_as_its_model() {
 /// Takes ticks early, late, very late and exactly on time, cancels some waits, and resets the interval
 /// now and then.
 fn follows_its_model(missed: MissedTick) {
-    Sim::explore(Explore::new().seeds(0..300), |rt| async move {
+    Sim::explore(Explore::new().seeds(first_seeds(300)), |rt| async move {
         let mut ticks = interval(&rt, PERIOD).expect("valid period").missed(missed);
         let mut model = Model { missed, due: rt.now() };
         for _ in 0..60 {

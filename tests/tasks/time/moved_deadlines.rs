@@ -12,7 +12,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use mtaio::time::{Deadline, Elapsed};
 use mtaio::{Instant, Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Faults, Schedule, Sim};
-use mtaio_test::{Gate, Wakes, in_virtual_time, poll_once, poll_with};
+use mtaio_test::{Gate, Wakes, first_seeds, in_virtual_time, poll_once, poll_with};
 
 use crate::time::{HOUR, ms};
 
@@ -117,9 +117,9 @@ where
     F: Future<Output = ()>,
 {
     for explore in [
-        Explore::new().seeds(0..50),
-        Explore::new().seeds(0..50).schedule(Schedule::Pct(3)),
-        Explore::new().seeds(0..50).faults(Faults::new().spurious_polls(0.2)),
+        Explore::new().seeds(first_seeds(50)),
+        Explore::new().seeds(first_seeds(50)).schedule(Schedule::Pct(3)),
+        Explore::new().seeds(first_seeds(50)).faults(Faults::new().spurious_polls(0.2)),
     ] {
         Sim::explore(explore.max_polls(5_000), |rt| {
             let end = rt.now() + ms(20);

@@ -8,7 +8,7 @@ use std::time::Duration;
 use mtaio::cache::{Eviction, RemovalCause, TtlCache};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
-use mtaio_test::is_soak;
+use mtaio_test::{first_seeds, is_soak};
 
 use crate::cache::in_process::below;
 use crate::cache::in_process::model::{Model, Told};
@@ -17,7 +17,7 @@ const STEPS: usize = 500;
 
 /// The soak run multiplies them by 100, which gives ten million steps for each policy.
 fn seeds() -> Range<u64> {
-    0..if is_soak() { 50 } else { 10 }
+    first_seeds(if is_soak() { 50 } else { 10 })
 }
 
 #[derive(Clone, Copy)]

@@ -10,7 +10,7 @@ use mtaio::cache::{LoadError, TtlCache, TtlCacheBuilder};
 use mtaio::monitor::Registry;
 use mtaio::{Instant, Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
-use mtaio_test::{Bomb, Held, LONG, ms, on_every_runtime, scaled};
+use mtaio_test::{Bomb, Held, LONG, first_seeds, ms, on_every_runtime, scaled};
 
 use super::below;
 use super::loading::{Cache, Origin, held_load};
@@ -133,7 +133,7 @@ async fn follows_the_model(rt: Sim) {
 
 #[test]
 fn cached_errors_match_a_model() {
-    Sim::explore(Explore::new().seeds(0..scaled(100)), follows_the_model);
+    Sim::explore(Explore::new().seeds(first_seeds(scaled(100))), follows_the_model);
 }
 
 async fn many_callers_cause_one_failed_load<R: Runtime>(rt: R) {

@@ -10,7 +10,7 @@ use mtaio::cache::{
 use mtaio::policy::BreakerSettings;
 use mtaio::{RuntimeExt, Task};
 use mtaio_sim::{Explore, Faults, Schedule, Sim};
-use mtaio_test::{FAULTS, WORKER, block_on, ms, survives};
+use mtaio_test::{FAULTS, WORKER, block_on, first_seeds, ms, survives};
 
 use crate::cache::shared::below;
 use crate::cache::shared::scripted::Connection;
@@ -134,7 +134,7 @@ async fn rounds(rt: Sim, count: u32, steps: usize) {
 #[test]
 fn nothing_is_stale_after_a_barrier() {
     const LATE: Faults = Faults::new().late_timers(ms(3));
-    Sim::explore(Explore::new().seeds(0..mtaio_test::scaled(50)), race);
+    Sim::explore(Explore::new().seeds(first_seeds(mtaio_test::scaled(50))), race);
     Sim::explore(
         Explore::new().seeds(0..mtaio_test::scaled(25)).schedule(Schedule::Pct(3)).faults(LATE),
         race,
@@ -150,7 +150,7 @@ fn nothing_is_stale_where_a_call_is_dropped() {
 /// With several copies of each key, every node reports its own changes.
 #[test]
 fn nothing_is_stale_over_several_nodes() {
-    let explore = || Explore::new().seeds(0..mtaio_test::scaled(100));
+    let explore = || Explore::new().seeds(first_seeds(mtaio_test::scaled(100)));
     for explore in [explore(), explore().schedule(Schedule::Pct(3)).faults(FAULTS)] {
         Sim::explore(explore, |rt| async move {
             let engines = [(); 3].map(|()| MemoryNode::new(&rt, 1 << 20).unwrap());

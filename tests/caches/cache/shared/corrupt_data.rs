@@ -5,6 +5,7 @@ use mtaio::cache::{
     ReplicaFailure,
 };
 use mtaio_sim::{Explore, Sim};
+use mtaio_test::first_seeds;
 
 use crate::cache::shared::below;
 
@@ -27,7 +28,7 @@ async fn damage(cache: &Cache, key: &str) -> EnvelopeError {
 
 #[test]
 fn any_flipped_byte_is_noticed() {
-    Sim::explore(Explore::new().seeds(0..50).run_twice(50), |rt| async move {
+    Sim::explore(Explore::new().seeds(first_seeds(50)).run_twice(50), |rt| async move {
         let node = MemoryNode::new(&rt, 1 << 20).unwrap();
         let cache = cache(&rt, &node, 1);
         let value = "x".repeat(below(&rt, 100));

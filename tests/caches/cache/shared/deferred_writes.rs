@@ -8,7 +8,7 @@ use mtaio::cache::{
 };
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
-use mtaio_test::{ms, on_every_runtime};
+use mtaio_test::{first_seeds, ms, on_every_runtime};
 
 use crate::cache::shared::{alone, over, three};
 
@@ -158,7 +158,7 @@ fn an_older_value_does_not_replace_it_after_the_outage() {
 /// A concurrent read may replace the value that exists only in this process.
 #[test]
 fn an_insertion_that_succeeds_is_seen() {
-    Sim::explore(Explore::new().seeds(0..50), |rt| async move {
+    Sim::explore(Explore::new().seeds(first_seeds(50)), |rt| async move {
         let nodes = three(&rt, ms(0));
         let remote = over(&nodes[..1], 1).build(&rt).unwrap();
         let cache = LayeredCache::builder(&remote)

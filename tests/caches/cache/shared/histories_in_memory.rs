@@ -8,7 +8,7 @@ use mtaio::cache::{
 };
 use mtaio_sim::{Explore, Sim};
 use mtaio_test::caches::histories::{Cluster, Condition, LAYOUTS, check};
-use mtaio_test::{ms, scaled};
+use mtaio_test::{first_seeds, ms, scaled};
 
 struct Memory {
     rt: Sim,
@@ -61,7 +61,7 @@ impl Cluster for Memory {
 #[test]
 fn no_read_is_stale_ten_seconds_after_the_last_fault() {
     for layout in LAYOUTS {
-        Sim::explore(Explore::new().seeds(0..scaled(50)), |rt| async move {
+        Sim::explore(Explore::new().seeds(first_seeds(scaled(50))), |rt| async move {
             let node = |_| MemoryNode::new(&rt, 1 << 20).unwrap();
             let nodes = (0..layout.nodes()).map(node).collect();
             let cluster = Memory { rt: rt.clone(), nodes, clients: RefCell::default() };

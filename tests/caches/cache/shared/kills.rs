@@ -4,7 +4,7 @@
 use mtaio::cache::{CacheNode, DistributedCache, Link};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Faults, Schedule, Sim};
-use mtaio_test::{WORKER, done_or_dropped, ms, survives};
+use mtaio_test::{WORKER, done_or_dropped, first_seeds, ms, survives};
 
 use crate::cache::shared::{Node, alone, below, over, three};
 
@@ -32,7 +32,7 @@ fn one_node_is_lost_at_any_point() {
     for link in [Link::Down, Link::Silent] {
         // Each node gets twelve calls of at most two steps; the last number means that it is never lost.
         for step in 0..25 {
-            let explore = Explore::new().seeds(0..3).schedule(Schedule::Random);
+            let explore = Explore::new().seeds(first_seeds(3)).schedule(Schedule::Random);
             Sim::explore(explore, |rt| async move {
                 let nodes = three(&rt, ms(10));
                 let lost = below(&rt, 3);
@@ -75,7 +75,7 @@ fn one_node_is_lost_at_any_point() {
 
 #[test]
 fn two_nodes_are_lost() {
-    Sim::explore(Explore::new().seeds(0..30), |rt| async move {
+    Sim::explore(Explore::new().seeds(first_seeds(30)), |rt| async move {
         let nodes = three(&rt, ms(10));
         let cache = cache(&rt, &nodes);
         cache.insert(&1, &10).await.unwrap();
@@ -219,8 +219,8 @@ fn acknowledged_writes_are_read() {
     const HARSH: Faults = Faults::new().late_timers(ms(3)).wall_clock_jumps(ms(60_000));
     let limited = || Explore::new().max_polls(200_000);
     for explore in [
-        limited().seeds(0..60).faults(HARSH),
-        limited().seeds(0..60).schedule(Schedule::Pct(3)).faults(HARSH),
+        limited().seeds(first_seeds(60)).faults(HARSH),
+        limited().seeds(first_seeds(60)).schedule(Schedule::Pct(3)).faults(HARSH),
     ] {
         Sim::explore(explore, |rt| async move {
             let nodes = three(&rt, ms(8));

@@ -11,7 +11,7 @@ use mtaio::cache::{
 use mtaio::time::timeout;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
-use mtaio_test::{in_virtual_time, ms, on_every_runtime, panicking_waker};
+use mtaio_test::{first_seeds, in_virtual_time, ms, on_every_runtime, panicking_waker};
 
 on_every_runtime!(seeds = 10; clients_receive_each_others_invalidations);
 
@@ -139,7 +139,7 @@ fn invalidations_are_bounded_and_end() {
 
 #[test]
 fn an_invalidation_wakes_its_waiter() {
-    Sim::explore(Explore::new().seeds(0..50), |rt| async move {
+    Sim::explore(Explore::new().seeds(first_seeds(50)), |rt| async move {
         let (invalidator, told) = Invalidations::channel(8).unwrap();
         let reader = rt.spawn(told.count());
         let tellers = [0, 1].map(|teller: u8| {

@@ -6,7 +6,7 @@ use futures_util::future::join;
 use mtaio::RuntimeExt;
 use mtaio::cache::{DistributedCache, LayeredCache, MemoryNode};
 use mtaio_sim::{Cancel, Explore, Sim};
-use mtaio_test::ms;
+use mtaio_test::{first_seeds, ms};
 
 use crate::cache::shared::below;
 
@@ -98,7 +98,7 @@ fn a_cancelled_refresh_is_started_again() {
 /// The model is the origin: after each change of it, the cache is told in one of four ways.
 #[test]
 fn no_read_returns_a_value_from_before_a_change() {
-    Sim::explore(Explore::new().seeds(0..40).allow_leaks(), |rt| async move {
+    Sim::explore(Explore::new().seeds(first_seeds(40)).allow_leaks(), |rt| async move {
         let caches = instances(&rt).await;
         let mut current = 1;
         for _ in 0..100 {

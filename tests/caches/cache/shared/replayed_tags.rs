@@ -4,7 +4,7 @@ use futures::future::join_all;
 use mtaio::cache::{CacheNode, DistributedCache, FaultNode, Link, NodeFaults};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
-use mtaio_test::{in_virtual_time, ms, scaled};
+use mtaio_test::{first_seeds, in_virtual_time, ms, scaled};
 
 use crate::cache::shared::replays::{REPLAY, SECOND, builder};
 use crate::cache::shared::skewed::ahead_by;
@@ -55,7 +55,7 @@ async fn concurrent_inserts_after_a_failed_invalidation_all_remain<R: Runtime>(r
 /// the node evicts the tag. Either clock may be ahead. Each value is its step's number.
 #[test]
 fn a_pending_invalidation_never_resurrects_a_value() {
-    Sim::explore(Explore::new().seeds(0..scaled(500)), |rt| async move {
+    Sim::explore(Explore::new().seeds(first_seeds(scaled(500))), |rt| async move {
         let nodes = &three(&rt, ms(2))[..1];
         let caches = [(); 2].map(|()| cache(&ahead_by(&rt, 60 * below(&rt, 2) as u64), nodes));
         if below(&rt, 2) == 0 {

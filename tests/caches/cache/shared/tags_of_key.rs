@@ -10,7 +10,7 @@ use mtaio::cache::{
     CacheNode, DistributedCache, DistributedCacheBuilder, LayeredCache, Link, MemoryNode, Plain,
 };
 use mtaio_sim::Sim;
-use mtaio_test::ms;
+use mtaio_test::{first_seeds, ms};
 
 use crate::cache::shared::{below, over, three};
 
@@ -99,7 +99,7 @@ fn a_value_has_the_tags_of_both_functions_whatever_codecs_follow() {
 
 #[test]
 fn no_load_caches_a_none_that_it_found_before_the_invalidation() {
-    for seed in 0..200 {
+    for seed in first_seeds(200) {
         Sim::run(seed, async |rt| {
             let caches = processes(&rt, by_key);
             let load = async |_| {

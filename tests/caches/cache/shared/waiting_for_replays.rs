@@ -9,8 +9,8 @@ use mtaio::time::timeout;
 use mtaio::{DynRuntime, Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
 use mtaio_test::{
-    Host, SmolOwn, TokioCurrentThread, block_on, in_virtual_time, ms, on_every_real_runtime,
-    poll_once, scaled,
+    Host, SmolOwn, TokioCurrentThread, block_on, first_seeds, in_virtual_time, ms,
+    on_every_real_runtime, poll_once, scaled,
 };
 
 use crate::cache::shared::picky::{DENIED, Picky};
@@ -55,7 +55,7 @@ async fn it_waits_for_a_background_write_that_fails_later<R: Runtime>(rt: R) {
 /// Links flap, and removals and waits are dropped at random points.
 #[test]
 fn after_it_succeeds_no_node_has_a_removed_value() {
-    Sim::explore(Explore::new().seeds(0..scaled(200)), |rt| async move {
+    Sim::explore(Explore::new().seeds(first_seeds(scaled(200))), |rt| async move {
         let nodes = &three(&rt, ms(5))[..=below(&rt, 3)];
         let own: Vec<_> = nodes
             .iter()

@@ -10,7 +10,7 @@ use mtaio::keyed::{Debouncer, DebouncerError};
 use mtaio::time::{Backoff, timeout};
 use mtaio::{GiveUp, Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
-use mtaio_test::{ms, scaled};
+use mtaio_test::{first_seeds, ms, scaled};
 
 use super::Log;
 
@@ -224,5 +224,5 @@ async fn follows_the_model(rt: Sim) {
 
 #[test]
 fn calls_flushes_and_shutdowns_follow_the_model() {
-    Sim::explore(Explore::new().seeds(0..scaled(2_000)), follows_the_model);
+    Sim::explore(Explore::new().seeds(first_seeds(scaled(2_000))), follows_the_model);
 }

@@ -11,7 +11,7 @@ use mtaio::keyed::Debouncer;
 use mtaio::time::{Backoff, timeout};
 use mtaio::{GiveUp, RetryAfter, Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
-use mtaio_test::{LONG, ms, scaled};
+use mtaio_test::{LONG, first_seeds, ms, scaled};
 
 use super::Log;
 use super::model::time;
@@ -308,5 +308,5 @@ async fn follows_the_model(rt: Sim) {
 
 #[test]
 fn removals_flushes_and_turns_follow_the_model() {
-    Sim::explore(Explore::new().seeds(0..scaled(2_000)), follows_the_model);
+    Sim::explore(Explore::new().seeds(first_seeds(scaled(2_000))), follows_the_model);
 }

@@ -15,7 +15,7 @@ use mtaio::{Runtime, RuntimeExt, Task};
 use mtaio_sim::Sim;
 use mtaio_test::overload::Shape::{Misses, Tail};
 use mtaio_test::overload::{Excess, Profile, Service, Unavailable, callers, judge};
-use mtaio_test::{is_soak, ms};
+use mtaio_test::{first_seeds, is_soak, ms};
 
 const UNLIMITED: u32 = 10_000;
 
@@ -117,7 +117,7 @@ fn weighted_calls_find_the_capacity() {
 
 #[test]
 fn quick_health_checks_do_not_throttle_the_traffic_that_follows() {
-    for seed in 0..5 {
+    for seed in first_seeds(5) {
         Sim::run(seed, async |rt| {
             let limiter = AdaptiveConcurrency::new(&rt, Adaptation::new()).unwrap();
             let service = Service::new(&rt, Profile::new(30, 3, Tail(3.5)));
@@ -238,7 +238,7 @@ impl Scenario {
 
     /// The medians over the seeds.
     fn score(&self) -> Score {
-        let seeds = 0..if is_soak() { 11 } else { 3 };
+        let seeds = first_seeds(if is_soak() { 11 } else { 3 });
         let scores: Vec<_> = seeds.map(|seed| Sim::run(seed, |rt| self.clone().run(rt))).collect();
         let median = |field: fn(&Score) -> f64| {
             let mut values: Vec<_> = scores.iter().map(field).collect();

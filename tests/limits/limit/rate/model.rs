@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use mtaio::limit::{Limiter, Rate, RateAcquire, RateLimiter};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Faults, Schedule, Sim};
-use mtaio_test::{WORKER, done_or_dropped, survives};
+use mtaio_test::{WORKER, done_or_dropped, first_seeds, survives};
 
 use crate::limit::rate::ledger::{Ledger, Line};
 use crate::limit::rate::{limiter, ms, per_second};
@@ -186,8 +186,10 @@ fn a_leaked_future_loses_only_its_own_tokens() {
 fn lateness_beyond_the_grace_creates_no_token() {
     let late = Faults::new().late_timers(ms(60));
     let explore = || Explore::new().max_polls(50_000).faults(late);
-    Sim::explore(explore().seeds(0..200), |rt| story(rt, false));
-    Sim::explore(explore().seeds(0..200).schedule(Schedule::Pct(3)), |rt| story(rt, true));
+    Sim::explore(explore().seeds(first_seeds(200)), |rt| story(rt, false));
+    Sim::explore(explore().seeds(first_seeds(200)).schedule(Schedule::Pct(3)), |rt| {
+        story(rt, true)
+    });
 }
 
 /// Uses the trait, as a policy does.

@@ -13,7 +13,7 @@ use mtaio::limit::{
 use mtaio::time::Deadline;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
-use mtaio_test::{Rng, in_virtual_time};
+use mtaio_test::{Rng, first_seeds, in_virtual_time};
 
 use super::{ms, per_second};
 
@@ -129,7 +129,7 @@ fn the_rule_loses_no_calls_that_would_have_succeeded() {
         ("patient neighbors", Callers { per_second: 60, ..short }, Some(5_000)),
     ];
     for (case, callers, other_deadline) in mixes {
-        for seed in 0..3 {
+        for seed in first_seeds(3) {
             let [with_rule, without] = [None, Some(ms(60_000))].map(|max_wait| {
                 Sim::run(seed, async |rt| {
                     let limiter =

@@ -5,7 +5,7 @@ use mtaio::limit::ConcurrencyLimiter;
 use mtaio::policy::{Endpoints, EndpointsBuilder};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
-use mtaio_test::ms;
+use mtaio_test::{first_seeds, ms};
 
 use super::{DOWN, Fault, Mode, Servers, UP, retrying, throttles};
 
@@ -56,7 +56,7 @@ fn limit_if(is_limited: bool, builder: EndpointsBuilder<usize>) -> EndpointsBuil
 
 fn check(order: fn(usize) -> EndpointsBuilder<usize>) {
     for count in [1, 2, 3, 8, 40] {
-        for seed in 0..4 {
+        for seed in first_seeds(4) {
             let expected = requests(seed, count, limit_if(true, order(count)));
             let actual = requests(seed, count, limit_if(false, order(count)));
 

@@ -6,7 +6,7 @@ use futures::future::join_all;
 use mtaio::policy::{Endpoints, Hedge, Policy, Retry, RetryBudget};
 use mtaio::{Instant, Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
-use mtaio_test::{FAULTS, is_soak, ms};
+use mtaio_test::{FAULTS, first_seeds, is_soak, ms};
 
 use super::{Calls, DOWN, Fault, Mode, Servers, throttles};
 
@@ -94,7 +94,7 @@ async fn scenario(rt: Sim, is_balanced: bool, is_hedged: bool) {
 fn no_call_fails_while_an_endpoint_is_healthy_and_traffic_returns_afterwards() {
     let seeds = if is_soak() { 200 } else { 2 };
     for (is_balanced, is_hedged) in [(false, false), (false, true), (true, false), (true, true)] {
-        let explore = Explore::new().seeds(0..seeds).faults(FAULTS);
+        let explore = Explore::new().seeds(first_seeds(seeds)).faults(FAULTS);
         Sim::explore(explore, |rt| scenario(rt, is_balanced, is_hedged));
     }
 }

@@ -15,7 +15,7 @@ use mtaio::time::Deadline;
 use mtaio::{Runtime, TtlCache};
 use mtaio_sim::Sim;
 use mtaio_test::overload::{Remote, Timeline, Traffic, Unavailable, pick};
-use mtaio_test::{is_soak, scaled};
+use mtaio_test::{first_seeds, is_soak, scaled};
 
 /// Cases from which it is hard to recover.
 const HARD_SEEDS: [u64; 6] = [480, 1_035, 220, 442, 528, 577];
@@ -51,7 +51,7 @@ enum CallKind {
 fn any_policy_recovers_from_any_passing_disturbance() {
     let mut failures = Vec::new();
     let seeds = if is_soak() { 1_000 } else { scaled(100) };
-    for seed in (0..seeds).chain(HARD_SEEDS.into_iter().take(scaled(6) as usize)) {
+    for seed in first_seeds(seeds).chain(HARD_SEEDS.into_iter().take(scaled(6) as usize)) {
         let verdict = Sim::run(seed, async |rt| {
             let case = Case::draw(&rt, seed % 5 == 4);
             let timeline = case.run(&rt).await;

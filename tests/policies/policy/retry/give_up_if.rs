@@ -17,7 +17,9 @@ use mtaio::policy::{
 use mtaio::time::Jitter;
 use mtaio::{GiveUp, RetryAfter, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
-use mtaio_test::{Census, WORKER, done_or_dropped, in_virtual_time, on_every_runtime, scaled};
+use mtaio_test::{
+    Census, WORKER, done_or_dropped, first_seeds, in_virtual_time, on_every_runtime, scaled,
+};
 
 use crate::policy::retry::{SECOND, ms};
 
@@ -330,7 +332,7 @@ fn a_permanent_error_has_exactly_the_effects_of_a_give_up() {
         true => anyhow::Error::new(GiveUp::new(error)),
         false => anyhow::Error::new(error),
     };
-    for seed in 0..scaled(200) {
+    for seed in first_seeds(scaled(200)) {
         let expected = history(seed, UnlessPermanent, mark);
         let found = history(seed, give_up_if(is_missing), |error| error);
         for (found, expected) in found.iter().zip(&expected) {

@@ -46,7 +46,7 @@ pub fn scaled(seeds: u64) -> u64 {
 
 /// The seeds of a scenario: a fifth of `count`, or all of them with `MTAIO_ALL_SEEDS=1`, which
 /// `.ci/run` sets.
-fn first_seeds(count: u64) -> Range<u64> {
+pub fn first_seeds(count: u64) -> Range<u64> {
     0..if is_set("MTAIO_ALL_SEEDS") { count } else { count.div_ceil(5) }
 }
 

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Cancel, Explore, Faults, Schedule, Sim};
+use mtaio_test::first_seeds;
 
 use super::Case;
 
@@ -28,15 +29,15 @@ async fn side_by_side(rt: Sim) {
 
 #[test]
 fn in_any_order() {
-    Sim::explore(Explore::new().seeds(0..300), side_by_side);
-    Sim::explore(Explore::new().seeds(0..100).schedule(Schedule::Pct(3)), side_by_side);
-    Sim::explore(Explore::new().seeds(0..100).schedule(Schedule::Fifo), side_by_side);
+    Sim::explore(Explore::new().seeds(first_seeds(300)), side_by_side);
+    Sim::explore(Explore::new().seeds(first_seeds(100)).schedule(Schedule::Pct(3)), side_by_side);
+    Sim::explore(Explore::new().seeds(first_seeds(100)).schedule(Schedule::Fifo), side_by_side);
 }
 
 #[test]
 fn with_faults() {
-    Sim::explore(Explore::new().seeds(0..300).faults(FAULTS), side_by_side);
-    let patient = Explore::new().seeds(0..100).faults(FAULTS).rescue_before_time();
+    Sim::explore(Explore::new().seeds(first_seeds(300)).faults(FAULTS), side_by_side);
+    let patient = Explore::new().seeds(first_seeds(100)).faults(FAULTS).rescue_before_time();
     Sim::explore(patient.schedule(Schedule::Pct(2)), side_by_side);
 }
 

@@ -13,14 +13,14 @@ use mtaio::limit::{
 use mtaio::time::{Deadline, TimeLimit};
 use mtaio::{Ambient, Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
-use mtaio_test::{Wakes, ms, poll_with};
+use mtaio_test::{Wakes, first_seeds, ms, poll_with};
 
 use super::model::{Model, Verdict, Waiting};
 use crate::limit::concurrency::below;
 
 #[test]
 fn any_order_of_events_follows_the_model() {
-    Sim::explore(Explore::new().seeds(0..2_000), |rt| async move {
+    Sim::explore(Explore::new().seeds(first_seeds(2_000)), |rt| async move {
         let limit = 1 + weight(&rt, 5);
         let limiter = ConcurrencyLimiter::new(&rt, limit).unwrap();
         let mut story = Story {

@@ -14,7 +14,7 @@ use mtaio::queue::{BatchWriter, FlushError, PutError};
 use mtaio::time::Backoff;
 use mtaio::{Retryable, Runtime};
 use mtaio_sim::{Explore, Faults, Sim};
-use mtaio_test::scaled;
+use mtaio_test::{first_seeds, scaled};
 
 use self::plan::Plan;
 use self::prediction::{Missing, Model, Outcome};
@@ -126,6 +126,7 @@ async fn follows_the_model(rt: Sim) {
 
 #[test]
 fn every_call_put_write_flush_and_shutdown_follows_the_model() {
-    let explore = Explore::new().seeds(0..scaled(2_500)).faults(Faults::new().spurious_polls(0.05));
+    let explore =
+        Explore::new().seeds(first_seeds(scaled(2_500))).faults(Faults::new().spurious_polls(0.05));
     Sim::explore(explore, follows_the_model);
 }
