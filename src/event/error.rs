@@ -83,6 +83,11 @@ impl Retryable for HandlerError {
     fn is_retryable(&self) -> bool {
         false
     }
+
+    /// Always `true`: a handler that failed doesn't show that its service is healthy.
+    fn is_outage(&self) -> bool {
+        true
+    }
 }
 
 /// The shutdown of a [`BatchListener`](super::BatchListener) or a

@@ -201,6 +201,16 @@ fn the_umbrella_error_keeps_the_verdict_of_its_source() {
     });
 }
 
+#[test]
+fn a_failed_handler_or_close_is_an_outage() {
+    Sim::run(0, |rt| async move {
+        assert!(mtaio::event::HandlerError::Failed("down".into()).is_outage());
+        let errors = not_closed(&rt).await;
+        assert!(errors.is_outage());
+        assert!(errors.as_slice()[0].is_outage());
+    });
+}
+
 async fn not_closed<R: Runtime>(rt: &R) -> CloseErrors {
     struct Stuck;
 
