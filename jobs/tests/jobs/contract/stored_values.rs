@@ -285,6 +285,45 @@ fn a_stored_schedule_catches_up_and_finds_its_earlier_run() {
     }
 }
 
+/// The owner has got to 08:00 and the guest to 09:00, and an instance starts at 11:10.
+#[test]
+fn a_stored_schedule_catches_up_from_its_steps() {
+    const DONE: &[u8] = b"\0\0\0\0\x6b\x49\xd2\x00";
+    const GUEST: &[u8] = b"\0\0\0\0\x6b\x49\xe0\x100 * * * * UTC";
+
+    for (expression, done, expected) in [
+        ("30 9,10 * * *", DONE, &["09:30", "10:30"][..]),
+        ("0 * * * *", DONE, &["10:00", "11:00"]),
+        ("30 9,10 * * *", &[0; 8], &[]),
+    ] {
+        Sim::run(0, |sim| async move {
+            sim.set_wall_clock(UNIX_EPOCH + START);
+            let store = MemoryStore::new();
+            let name = "mails (schedule bill)";
+            let direct = Direct::with(&sim, store.clone(), |_| JobQueue::builder(name));
+            let held = direct.begin(NewJob::new("registration", "30 9,10 * * * UTC")).await;
+            direct.step(&held, "done", done).await;
+            direct.step(&held, "guest", GUEST).await;
+            direct.end(&held, End::GivenBack).await;
+            sim.sleep(190 * 60 * SECOND).await;
+
+            let queue = JobQueue::<String>::builder("mails").build(&sim, store).unwrap();
+            let bill = queue.schedule(expression, "bill", |_| String::new());
+            let _bill = bill.overlap(Overlap::Queue).start().unwrap();
+            sim.sleep(60 * SECOND).await;
+
+            let ran = Notes::default();
+            let run = queue.run(1, async |job: Job<String>| {
+                ran.add(job.id());
+                anyhow::Ok(())
+            });
+            run.until_empty().await.into_result().unwrap();
+            let ids = expected.iter().map(|time| format!("bill 2027-01-15T{time}:00Z"));
+            assert_eq!(ran.all(), Vec::from_iter(ids), "{expression}");
+        });
+    }
+}
+
 /// Cancels the job `a` after its step `charge`, and takes it to undo that.
 async fn begin_undo(store: &Direct) -> Started {
     let attempt = store.begin(job("a")).await;

@@ -82,3 +82,15 @@ fn a_rollback_has_missed_nothing() {
         [(HOURLY, 1, 62), (nightly, 58, 70), (nightly, 65, 130), (HOURLY, 125, 140)];
     assert_eq!(pushed(Overlap::Queue, &after_a_restart), [60]);
 }
+
+#[test]
+fn a_deploy_after_its_rollback_has_missed_nothing() {
+    let twice = [(HOURLY, 1, 62), (HALF_PAST, 58, 70), (HOURLY, 65, 112), (HALF_PAST, 110, 160)];
+    assert_eq!(pushed(Overlap::Queue, &twice), [60, 150]);
+}
+
+#[test]
+fn a_deploy_that_shares_runs_with_the_old_expression_has_missed_nothing_since_its_canary() {
+    let deploy = [("0 */6 * * *", 1, 560), (HOURLY, 5, 10), (HOURLY, 550, 610)];
+    assert_eq!(pushed(Overlap::Queue, &deploy), [360, 600]);
+}
