@@ -127,6 +127,7 @@ async fn two_instances_pay_once_only_if_they_share_their_node() {
         SHARED.set(shared);
         // The instances take turns accepting connections.
         with_server(with_server(async {
+            sleep(SECOND).await; // Both servers have to be listening first.
             assert_eq!(send(payment, SECOND).await, None);
             assert_eq!(send(payment, SECOND).await, duplicate);
             sleep(MINUTE).await;
