@@ -238,7 +238,7 @@ impl Scenario {
 
     /// The medians over the seeds.
     fn score(&self) -> Score {
-        let seeds = first_seeds(if is_soak() { 11 } else { 3 });
+        let seeds = 0..if is_soak() { 11 } else { 3 };
         let scores: Vec<_> = seeds.map(|seed| Sim::run(seed, |rt| self.clone().run(rt))).collect();
         let median = |field: fn(&Score) -> f64| {
             let mut values: Vec<_> = scores.iter().map(field).collect();

@@ -1,7 +1,7 @@
 //! Runs a scenario with several seeds, and prints its scores.
 
 use mtaio_sim::Sim;
-use mtaio_test::{first_seeds, scaled};
+use mtaio_test::scaled;
 
 /// The scores of one measurement, for all seeds, in ascending order.
 pub(super) struct Scores(pub(super) Vec<f64>);
@@ -24,8 +24,7 @@ pub(super) fn measure_seeds<const N: usize>(
     names: [&str; N],
     scenario: impl AsyncFn(Sim) -> [f64; N],
 ) -> [Scores; N] {
-    let runs: Vec<_> =
-        first_seeds(scaled(seeds)).map(|seed| Sim::run(seed, |rt| scenario(rt))).collect();
+    let runs: Vec<_> = (0..scaled(seeds)).map(|seed| Sim::run(seed, |rt| scenario(rt))).collect();
     std::array::from_fn(|index| {
         let mut scores = Scores(runs.iter().map(|run| run[index]).collect());
         scores.0.sort_by(f64::total_cmp);
