@@ -10,12 +10,12 @@ local now = time[1] * 1000 + math.floor(time[2] / 1000)
 
 local held = redis.pcall('GET', KEYS[1])
 if type(held) == 'table' then return held end
-local lines, lowest, least = {string.format('%s %s %d', rate, burst, now)}, tonumber(rate), tonumber(burst)
+local lines, lowest, least = {string.format('%s %s %.0f', rate, burst, now)}, tonumber(rate), tonumber(burst)
 for r, b, at in string.gmatch(held or '', '(%S+) (%d+) (%d+)\n') do
   -- After a jump of the clock, settings count from the present time on.
   if tonumber(at) > now then at = now end
   if (r ~= rate or b ~= burst) and tonumber(at) + ttl > now and #lines < 32 then
-    table.insert(lines, string.format('%s %s %d', r, b, at))
+    table.insert(lines, string.format('%s %s %.0f', r, b, at))
     lowest, least = math.min(lowest, tonumber(r)), math.min(least, tonumber(b))
   end
 end

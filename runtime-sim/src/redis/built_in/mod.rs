@@ -11,10 +11,10 @@ type BuiltIn = fn(&mut ScriptCall<'_>) -> Reply;
 pub(super) fn find(sha1: &str) -> Option<BuiltIn> {
     match sha1 {
         "3b6eb6d4891c02b33c5065b1f134447a64906801" => Some(change_if),
-        "47730caa001da38ca934b76ca2bf47b774d03907" => Some(take_tokens),
-        "40e44976217c5ed7fe02e893ea5e4846ae02187e" => Some(adjust_tokens),
-        "7d628b12ea30d852d30b2f6f767f46255f2b913c" => Some(share_permits),
-        "8d17a42744fc1d641cd5a5351de1fff50a8fc7e2" => Some(lowest_settings),
+        "b9edc3479d326bd034284fb084daf70a26f864ba" => Some(take_tokens),
+        "6a15325a061fb9a3b6f299ba3ad53614e8ea10fe" => Some(adjust_tokens),
+        "28124e460b307b61fe510481a771bd16c40071da" => Some(share_permits),
+        "22cf022ded3809dd97d1828e92b462620b77880c" => Some(lowest_settings),
         "b666a33a63f17236561c5cddc01a5888f523db9d" => Some(hold),
         "eb22ef104a1857a32cd8ef83b92f8e9432e27c8c" => Some(may_evict),
         _ => None,

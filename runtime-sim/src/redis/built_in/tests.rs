@@ -50,9 +50,22 @@ mod beside_lua {
         redis.call(&command.split(' ').map(str::as_bytes).collect::<Vec<_>>())
     }
 
+    /// Lua's `%d` prints a C `long`, which has 32 bits on Windows and on 32-bit servers. This makes a larger number fail.
+    const NARROW_FORMAT: &str = "
+        local format = string.format
+        string.format = function(text, ...)
+          local values, place = {...}, 0
+          for kind in string.gmatch(text, '%%[%d.]*(%a)') do
+            place = place + 1
+            assert(kind ~= 'd' or tonumber(values[place]) < 2 ^ 31, 'too large for %d: use %.0f')
+          end
+          return format(text, ...)
+        end";
+
     /// Returns a server that runs the real scripts, and one that runs their copies.
     fn servers(rt: &Sim) -> [Redis; 2] {
         let real = Redis::new(rt);
+        assert_eq!(real.call(&[b"EVAL", NARROW_FORMAT.as_bytes(), b"0"]), Reply::Null);
         let copies = Redis::new(rt);
         for name in SCRIPTS {
             real.call(&[b"SCRIPT", b"LOAD", text_of(name).as_bytes()]);
