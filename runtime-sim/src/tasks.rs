@@ -260,10 +260,10 @@ impl Tasks {
                 continue;
             }
             process.end();
-            if let Some(work) = task.at_rest.take() {
-                if let Some(name) = self.remove(id) {
-                    ended.push((name, work));
-                }
+            if let Some(work) = task.at_rest.take()
+                && let Some(name) = self.remove(id)
+            {
+                ended.push((name, work));
             }
         }
         let Self { ready, slots, .. } = self;

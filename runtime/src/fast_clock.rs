@@ -89,7 +89,8 @@ impl FastClock {
             let since = (u128::from(elapsed) * u128::from(rate)) >> 32;
             let nanos = base.saturating_add(since as u64);
             fence(Ordering::Acquire);
-            let stable = version % 2 == 0 && self.version.load(Ordering::Relaxed) == version;
+            let stable =
+                version.is_multiple_of(2) && self.version.load(Ordering::Relaxed) == version;
             if stable && elapsed < self.period {
                 return Instant::from_nanos(self.advance(nanos));
             }

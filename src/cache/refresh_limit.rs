@@ -13,8 +13,7 @@ impl RefreshLimit {
 
     pub(super) fn try_acquire(&self) -> Option<RefreshPermit> {
         if let Some(free) = &self.0 {
-            #[allow(deprecated, reason = "its new name, `try_update`, needs Rust 1.95")]
-            free.fetch_update(Ordering::Acquire, Ordering::Relaxed, |free| free.checked_sub(1))
+            free.try_update(Ordering::Acquire, Ordering::Relaxed, |free| free.checked_sub(1))
                 .ok()?;
         }
         Some(RefreshPermit(self.0.clone()))

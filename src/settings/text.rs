@@ -71,7 +71,7 @@ impl FromStr for ByteSize {
 impl fmt::Display for ByteSize {
     /// Uses the largest unit that divides the size evenly.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let is_whole = |(_, unit): &(&str, u64)| self.0 >= *unit && self.0 % *unit == 0;
+        let is_whole = |(_, unit): &(&str, u64)| self.0 >= *unit && self.0.is_multiple_of(*unit);
         let (name, unit) = BYTES.into_iter().find(is_whole).unwrap_or(("B", 1));
         write!(f, "{} {name}", self.0 / unit)
     }

@@ -62,10 +62,10 @@ where
             this.coop.next();
             let key = (this.key_of)(&item);
             if this.keys.insert(key.clone()) {
-                if this.order.len() == *this.memory {
-                    if let Some(oldest) = this.order.pop_front() {
-                        this.keys.remove(&oldest);
-                    }
+                if this.order.len() == *this.memory
+                    && let Some(oldest) = this.order.pop_front()
+                {
+                    this.keys.remove(&oldest);
                 }
                 this.order.push_back(key);
                 return Poll::Ready(Some(item));

@@ -14,7 +14,7 @@ use std::{env, fs};
 
 use trybuild::TestCases;
 
-const WRITTEN_WITH: &str = "1.95.";
+const WRITTEN_WITH: &str = "1.100.";
 
 #[test]
 fn invalid_code_gets_a_clear_compiler_error() {
@@ -84,7 +84,7 @@ fn copied(cases: &[PathBuf]) -> Vec<PathBuf> {
     cases.iter().map(copy).collect()
 }
 
-/// The version of the compiler that the cases are given to, as `1.95.0`.
+/// The version of the compiler that the cases are given to, as `1.100.0`.
 fn compiler() -> String {
     let rustc = env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
     let output = Command::new(rustc).arg("--version").output().expect("rustc should run");

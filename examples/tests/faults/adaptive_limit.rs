@@ -23,11 +23,11 @@ async fn write_row(resource: &str) -> anyhow::Result<()> {
 
 /// The rows per second within each batch.
 fn rates(service: Service) -> Vec<u64> {
-    let rate = |times: &[u64]| {
+    let rate = |times: &[u64; BATCH_SIZE as usize]| {
         let seconds = (times[times.len() - 1] - times[0]) as f64 / 1e6;
         ((times.len() - 1) as f64 / seconds).round() as u64
     };
-    service.succeeded().chunks_exact(BATCH_SIZE as usize).map(rate).collect()
+    service.succeeded().as_chunks().0.iter().map(rate).collect()
 }
 
 #[test]

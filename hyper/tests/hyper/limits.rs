@@ -19,7 +19,7 @@ use crate::common::*;
 
 /// Sends the headers of a request that never ends, one byte per second.
 async fn trickle(rt: &impl Runtime, mut stream: impl AsyncWrite + Unpin) {
-    for byte in b"GET / HTTP/1.1\r\nx: ".iter().chain([b'x'].iter().cycle()) {
+    for byte in b"GET / HTTP/1.1\r\nx: ".iter().chain(b"x".iter().cycle()) {
         if stream.write_all(&[*byte]).await.is_err() {
             return;
         }

@@ -35,9 +35,8 @@ fn bulk(hash: Option<&Hash>, field: &[u8]) -> Reply {
 
 fn list(hash: Option<&Hash>, with_fields: bool, with_values: bool) -> Vec<Reply> {
     let entries = hash.into_iter().flat_map(Hash::iter);
-    let entries = entries.flat_map(|(field, value)| {
-        [Some(field).filter(|_| with_fields), Some(value).filter(|_| with_values)]
-    });
+    let entries = entries
+        .flat_map(|(field, value)| [with_fields.then_some(field), with_values.then_some(value)]);
     entries.flatten().cloned().map(Reply::Bulk).collect()
 }
 

@@ -78,7 +78,7 @@ impl Loaded {
     fn new() -> mlua::Result<Self> {
         let libraries = StdLib::TABLE | StdLib::STRING | StdLib::MATH;
         let lua = Lua::new_with(libraries, LuaOptions::new())?;
-        let sha1 = lua.create_function(|_, text: mlua::String| {
+        let sha1 = lua.create_function(|_, text: mlua::LuaString| {
             Ok(Sha1::from(&*text.as_bytes()).digest().to_string())
         })?;
         let run = lua.load(include_str!("prelude.lua")).set_name("=prelude").call(sha1)?;

@@ -52,10 +52,10 @@ impl<T> Shared<T> {
         // for a tenth of the cost of a small task.
         let mut shared = Arc::new(const { Self::without_context() });
         let ambient = Ambient::current();
-        if !ambient.is_empty() {
-            if let Some(shared) = Arc::get_mut(&mut shared) {
-                shared.inherited = Inherited::new(ambient);
-            }
+        if !ambient.is_empty()
+            && let Some(shared) = Arc::get_mut(&mut shared)
+        {
+            shared.inherited = Inherited::new(ambient);
         }
         shared
     }

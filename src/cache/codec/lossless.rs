@@ -99,7 +99,7 @@ macro_rules! forward {
 }
 
 macro_rules! forward_collections {
-    ($($method:ident($($name:ident: $of:ty),*) -> $collection:ident),+ $(,)?) => {$(
+    ($($method:ident($($name:ident: $of:ty),* $(,)?) -> $collection:ident),+ $(,)?) => {$(
         fn $method(self, $($name: $of),*) -> Result<Self::$collection, S::Error> {
             Ok(Lossless { to: self.to.$method($($name),*)?, place: self.place })
         }
@@ -169,12 +169,18 @@ impl<'a, S: Serializer> Serializer for Lossless<'a, S> {
         serialize_tuple(len: usize) -> SerializeTuple,
         serialize_tuple_struct(name: &'static str, len: usize) -> SerializeTupleStruct,
         serialize_tuple_variant(
-            name: &'static str, index: u32, variant: &'static str, len: usize
+            name: &'static str,
+            index: u32,
+            variant: &'static str,
+            len: usize,
         ) -> SerializeTupleVariant,
         serialize_map(len: Option<usize>) -> SerializeMap,
         serialize_struct(name: &'static str, len: usize) -> SerializeStruct,
         serialize_struct_variant(
-            name: &'static str, index: u32, variant: &'static str, len: usize
+            name: &'static str,
+            index: u32,
+            variant: &'static str,
+            len: usize,
         ) -> SerializeStructVariant,
     );
 

@@ -35,7 +35,7 @@ pub(crate) struct Left<K, V> {
 }
 
 /// The entries removed during one operation. A single entry needs no allocation.
-pub(crate) type Removed<K, V> = SmallVec<[Left<K, V>; 1]>;
+pub(crate) type Removed<K, V> = SmallVec<Left<K, V>, 1>;
 
 pub(crate) type Listener<K, V> = Box<dyn Fn(&K, &V, RemovalCause) + Send + Sync>;
 

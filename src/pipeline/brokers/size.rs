@@ -108,5 +108,5 @@ impl FetchSize {
 }
 
 const fn is_probe(errors: u32) -> bool {
-    errors % ERRORS_PER_PROBE == 0
+    errors.is_multiple_of(ERRORS_PER_PROBE)
 }

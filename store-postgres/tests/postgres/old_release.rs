@@ -238,7 +238,7 @@ impl New {
     /// Pushes directly or in a transaction, with the same keys as the old process.
     async fn push(&self, id: u32) -> Result<()> {
         let push = self.queue.push(&id).key(id % 16);
-        if id % 2 == 0 {
+        if id.is_multiple_of(2) {
             push.await?;
         } else {
             let mut client = self.pool.get().await?;

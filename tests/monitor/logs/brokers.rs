@@ -18,7 +18,7 @@ impl Broker for Flaky {
 
     async fn fetch(&self, _: usize) -> Result<Vec<()>, Self::Error> {
         self.0.sleep(ms(10)).await;
-        if self.0.entropy() % 4 > 0 { Ok(vec![()]) } else { Err("no\nroute".into()) }
+        if !self.0.entropy().is_multiple_of(4) { Ok(vec![()]) } else { Err("no\nroute".into()) }
     }
 
     fn attempt(&self, (): &()) -> u32 {
@@ -26,7 +26,11 @@ impl Broker for Flaky {
     }
 
     async fn reply(&self, (): &(), _: Reply<'_>) -> Result<(), Self::Error> {
-        if self.0.entropy() % 4 > 0 { Ok(()) } else { Err(GiveUp::new("no\nchannel").into()) }
+        if !self.0.entropy().is_multiple_of(4) {
+            Ok(())
+        } else {
+            Err(GiveUp::new("no\nchannel").into())
+        }
     }
 }
 

@@ -28,7 +28,7 @@ fn watched_queue(service: &Service, overflow: Overflow) -> Result<Arc<Queue<u32>
     let producer = (service.rt.clone(), Arc::clone(&queue));
     let produce = async move {
         let (rt, queue) = producer;
-        for item in 0.. {
+        for item in 0..=u32::MAX {
             let _ = queue.put(item).await;
             rt.sleep(TICK).await;
         }

@@ -132,7 +132,7 @@ impl Service {
     fn send_requests(&self, period: Duration, request: Request) {
         let service = self.clone();
         let traffic = async move {
-            for number in 0.. {
+            for number in 0..=u32::MAX {
                 service.spawn(request(number));
                 service.rt.sleep(period).await;
             }

@@ -18,7 +18,7 @@ on_every_runtime!(
 
 /// Doubles even numbers, and rejects the others.
 async fn double(batch: Vec<u32>) -> Vec<Result<u32, String>> {
-    let double = |n: u32| if n % 2 == 0 { Ok(n * 2) } else { Err(format!("{n} is odd")) };
+    let double = |n: u32| if n.is_multiple_of(2) { Ok(n * 2) } else { Err(format!("{n} is odd")) };
     batch.into_iter().map(double).collect()
 }
 

@@ -36,7 +36,7 @@ struct Plan {
 
 impl Plan {
     fn draw(rt: &Sim) -> Self {
-        let one_in = |n| rt.entropy() % n == 0;
+        let one_in = |n| rt.entropy().is_multiple_of(n);
         Self {
             is_keyed: one_in(2),
             stops_at_failure: one_in(2),

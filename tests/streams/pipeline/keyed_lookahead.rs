@@ -80,7 +80,7 @@ fn keys_keep_their_order_and_the_limit_holds_with_a_slow_consumer_and_a_stop() {
             let call = async move |item: u64| {
                 let _call = running.enter();
                 log.push(item);
-                let is_slow = item % KEYS == 0;
+                let is_slow = item.is_multiple_of(KEYS);
                 clock.sleep(ms(clock.entropy() % if is_slow { 200 } else { 5 })).await;
                 Ok::<_, String>(item)
             };

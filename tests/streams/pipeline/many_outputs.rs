@@ -44,7 +44,7 @@ fn shuffled_count(rt: &Sim, total: Result<u64, String>) -> BoxPipeline<u64, u64,
     let check = async move |word: u64| {
         let delay = if word == 12 { 1_000 } else { clock.entropy() % 5 };
         clock.sleep(ms(delay)).await;
-        if word % 12 == 0 { Err("not a word") } else { Ok(word) }
+        if word.is_multiple_of(12) { Err("not a word") } else { Ok(word) }
     };
     let counting = pipeline::<String>()
         .flat_map(halves)
@@ -126,7 +126,7 @@ fn a_drain_expires_in_the_middle_of_an_item_even_if_no_stage_waits() {
         let rt = Stalling::new(rt);
         let clock = rt.clone();
         // The item takes 4 s in all.
-        let compute = move |row: u64| clock.stall(u64::from(row % 100 == 0));
+        let compute = move |row: u64| clock.stall(u64::from(row.is_multiple_of(100)));
         let rows = || pipeline::<String>().flat_map(|rows: u64| 0..rows).map(compute.clone());
         let one = async |(): ()| Ok::<_, String>(());
         let all = async |_: Vec<()>| Ok::<_, String>(());

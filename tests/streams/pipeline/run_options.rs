@@ -117,7 +117,7 @@ impl World {
 
 /// Rejects some items on every attempt.
 fn unless_multiple(of: u64, value: Value) -> Result<Value, String> {
-    if (value.id() + 1) % of == 0 { Err("rejected".to_owned()) } else { Ok(value) }
+    if (value.id() + 1).is_multiple_of(of) { Err("rejected".to_owned()) } else { Ok(value) }
 }
 
 type Stages = BoxPipeline<Value, Value, String, Many>;

@@ -173,7 +173,7 @@ fn a_lookahead_keeps_ordered_calls_busy_despite_a_long_tail() {
     Sim::run(0, |rt| async move {
         let clock = rt.clone();
         let call = async move |n: u64| {
-            clock.sleep(if n % 100 == 0 { SECOND } else { ms(10) }).await;
+            clock.sleep(if n.is_multiple_of(100) { SECOND } else { ms(10) }).await;
             Ok::<_, String>(n)
         };
         // The calls add up to 64 times 15.5 s, and the last slow one takes another second.

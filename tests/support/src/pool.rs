@@ -74,7 +74,7 @@ impl FifoPool {
         let slot = Arc::clone(&self.0.slots).acquire_owned().await.expect("it is never closed");
 
         let take = |idle: usize| idle.checked_sub(1);
-        if self.0.idle.fetch_update(Ordering::SeqCst, Ordering::SeqCst, take).is_err() {
+        if self.0.idle.try_update(Ordering::SeqCst, Ordering::SeqCst, take).is_err() {
             self.0.round_trip(self.0.settings.connect).await;
         }
         PooledConnection { user, is_open: true, _slot: slot }

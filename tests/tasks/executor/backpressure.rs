@@ -28,7 +28,7 @@ async fn an_accept_loop_stays_within_the_limit<R: Runtime>(rt: R) {
                 Err("reset")
             }));
             if poll_once(&mut spawn).await.is_pending() {
-                if rt.entropy() % 2 == 0 {
+                if rt.entropy().is_multiple_of(2) {
                     // Cancel the wait, before or after it was granted a permit.
                     rt.sleep(ms(rt.entropy() % 3)).await;
                     continue;

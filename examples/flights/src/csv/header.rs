@@ -5,7 +5,7 @@ use super::cell::Cell;
 use super::record::{Cells, Record};
 
 /// The characters that may separate cells.
-const DELIMITERS: [u8; 4] = [b',', b';', b'\t', b'|'];
+const DELIMITERS: [u8; 4] = *b",;\t|";
 
 /// The magic bytes of compressed files, and the tool that unpacks each.
 const PACKED: [(&[u8], &str); 4] = [

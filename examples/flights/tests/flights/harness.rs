@@ -116,7 +116,8 @@ pub fn binary<const N: usize>(arguments: [&str; N], stdout: Stdio) -> Output {
 pub fn binary_path() -> &'static Path {
     static BINARY: LazyLock<PathBuf> = LazyLock::new(|| {
         let test = env::current_exe().unwrap();
-        let profile = test.parent().and_then(Path::parent).unwrap();
+        let build = test.ancestors().find(|folder| folder.ends_with("build"));
+        let profile = build.and_then(Path::parent).unwrap();
         let binary = profile.join("examples").join(format!("flights{EXE_SUFFIX}"));
         if !is_up_to_date(&binary) {
             let mut cargo = Command::new(env!("CARGO"));

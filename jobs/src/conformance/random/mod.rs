@@ -165,7 +165,8 @@ impl Test {
         if self.one_in(4) {
             job.attributes = format!("attributes {}", self.pushed).into();
         }
-        job.group = Some(self.some_group()).filter(|_| !self.one_in(3));
+        let group = self.some_group();
+        job.group = (!self.one_in(3)).then_some(group);
         job.priority = match self.below(6) {
             0 => Priority::High,
             1 => Priority::Low,

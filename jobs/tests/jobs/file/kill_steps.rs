@@ -25,7 +25,7 @@ async fn work(job: Job<u64>, report: impl Fn(&str, String) + Sync) -> anyhow::Re
             anyhow::Ok(step.idempotency_key())
         });
         report("stored", step.await?);
-        if name == "a" && *job % 3 == 0 {
+        if name == "a" && (*job).is_multiple_of(3) {
             job.sleep("nap", ms(5)).await?;
         } else if name == "b" && job.cursor::<bool>()?.is_none() {
             job.checkpoint(&true).await?;

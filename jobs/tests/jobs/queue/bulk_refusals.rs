@@ -52,7 +52,7 @@ fn spares_started_jobs(action: impl AsyncFn(Selection) -> Result<usize, StoreErr
                 queue.run(4, handler).until_idle().await
             };
             let (report, changed) =
-                futures_util::join!(work, action(operator.select(JobState::Waiting)));
+                futures_util::future::join(work, action(operator.select(JobState::Waiting))).await;
 
             assert_eq!(report.succeeded, 4, "the action returned {changed:?}");
             assert!(matches!(changed, Err(StoreError::Refused { .. })), "{changed:?}");

@@ -110,10 +110,10 @@ mod beside_lua {
                 both("SET value 0 NX");
                 for (sha1, arguments) in hashes.iter().zip(arguments(&rt, fence)) {
                     let reply = both(&format!("EVALSHA {sha1} 1 {arguments}"));
-                    if let (true, Reply::Array(reply)) = (arguments.starts_with("lease"), reply) {
-                        if let Reply::Integer(granted @ 1..) = reply[0] {
-                            fence = granted;
-                        }
+                    if let (true, Reply::Array(reply)) = (arguments.starts_with("lease"), reply)
+                        && let Reply::Integer(granted @ 1..) = reply[0]
+                    {
+                        fence = granted;
                     }
                 }
                 rt.sleep(Duration::from_millis(rt.entropy() % 600)).await;

@@ -34,7 +34,7 @@ fn wakes_itself(mut times: u32) -> impl Future<Output = ()> {
         }
         times -= 1;
         let twin = cx.waker().clone();
-        if times % 2 == 0 {
+        if times.is_multiple_of(2) {
             cx.waker().wake_by_ref();
         } else {
             twin.wake();

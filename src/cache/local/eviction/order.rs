@@ -253,10 +253,8 @@ impl Order {
     /// Removes the entry in `slot`, and moves the last entry into its place. `is_evicted` means that it is removed to
     /// make room.
     pub(crate) fn remove(&mut self, slot: u32, is_evicted: bool) {
-        if !is_evicted {
-            if let Some(shadows) = &mut self.shadows {
-                shadows.remove(self.links[slot as usize].hash);
-            }
+        if !is_evicted && let Some(shadows) = &mut self.shadows {
+            shadows.remove(self.links[slot as usize].hash);
         }
         let last = self.links.len() as u32 - 1;
         self.dequeue(slot);

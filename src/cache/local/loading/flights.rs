@@ -34,7 +34,7 @@ pub(crate) struct Flights<K, V> {
     listed: HashTable<(K, Arc<Flight<V>>)>,
     /// The keys of unlisted flights, for the caller to [drop](crate::cache::TtlCache::finish). Usually there is one: the key
     /// of a load that has finished.
-    pub(crate) void_keys: SmallVec<[K; 1]>,
+    pub(crate) void_keys: SmallVec<K, 1>,
     /// How many tags were invalidated.
     invalidations: u64,
     /// The tags most recently invalidated while flights were running.

@@ -72,7 +72,7 @@ pub(crate) async fn the_steps_save_the_jobs_of_a_damaged_queue(it: Deployment<'_
 
         it.shell(shell_block(DAMAGED));
         let queue = it.queue("mails");
-        for pair in it.shell("redis-cli -c hgetall 'saved:{mails}'").chunks_exact(2) {
+        for pair in it.shell("redis-cli -c hgetall 'saved:{mails}'").as_chunks::<2>().0 {
             assert_eq!(pair[1], format!("{PAYLOAD:?}"), "expected the payload as JSON");
             let receipt = queue.push(&PAYLOAD.to_owned()).id(&pair[0]).await;
             assert!(receipt.expect("`push` should succeed").is_new);

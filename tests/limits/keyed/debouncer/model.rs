@@ -58,7 +58,7 @@ impl Plan {
         let puts = |()| Vec::from_iter(BTreeSet::from_iter((0..20).map(|_| time(rt, 1_000))));
         let call = |_| {
             let outcomes = [Outcome::Saved, Outcome::Saved, Outcome::Failed, Outcome::GaveUp];
-            let max_latency = if rt.entropy() % 8 == 0 { 400 } else { 40 };
+            let max_latency = if rt.entropy().is_multiple_of(8) { 400 } else { 40 };
             (time(rt, max_latency), outcomes[rt.entropy() as usize % 4])
         };
         let closed = ms(500) + time(rt, 700);

@@ -72,7 +72,7 @@ impl Plan {
         let call = |_| {
             let failed = Outcome::Failed { retry_after: time(rt, 100) };
             let outcomes = [Outcome::Saved, Outcome::Saved, failed, Outcome::GaveUp];
-            let max_latency = if rt.entropy() % 8 == 0 { 400 } else { 40 };
+            let max_latency = if rt.entropy().is_multiple_of(8) { 400 } else { 40 };
             (time(rt, max_latency), outcomes[rt.entropy() as usize % 4])
         };
 

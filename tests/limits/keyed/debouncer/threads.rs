@@ -95,7 +95,7 @@ async fn edit(rt: impl Runtime, debouncer: Debouncer<usize, u32>, rows: Arc<Rows
         debouncer.put(key, value).unwrap();
         rt.sleep(ms(rt.entropy() % 5)).await;
 
-        if rt.entropy() % 2 == 0 {
+        if rt.entropy().is_multiple_of(2) {
             assert!(debouncer.flush_key(&key, LONG * 100).await);
             assert_eq!(row.value.load(SeqCst), value);
         } else {

@@ -294,7 +294,7 @@ where
 {
     Sim::run(seed, async |rt| {
         let settings = PolicySettings {
-            hedge: (seed % 2 == 0).then_some(HedgeSettings { after: ms(50), at_most: 2 }),
+            hedge: seed.is_multiple_of(2).then_some(HedgeSettings { after: ms(50), at_most: 2 }),
             retry: Some(RetrySettings { jitter: Jitter::None, ..RetrySettings::default() }),
             timeout: Some(SECOND),
             ..PolicySettings::default()

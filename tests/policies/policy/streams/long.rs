@@ -33,7 +33,7 @@ async fn consume(rt: &Sim, reply: Result<Reply, Error>) {
 
 /// Every twentieth call follows `rare`.
 const fn mostly_long(number: u32, rare: Script) -> Script {
-    if number % 20 == 0 { rare } else { LONG }
+    if number.is_multiple_of(20) { rare } else { LONG }
 }
 
 #[test]

@@ -22,7 +22,7 @@ const WORK: Work = |message| match (message.id % 20, message.attempt) {
 
 /// A broker that misbehaves for up to a minute. A quarter of them have no lease.
 fn unreliable_broker(rt: &Sim) -> Fake {
-    let has_lease = rt.entropy() % 4 > 0;
+    let has_lease = !rt.entropy().is_multiple_of(4);
     let percent = [0, 5, 30][rt.entropy() as usize % 3];
     let begin = ms(rt.entropy() % 10_000);
     let outage = begin..begin + secs([0, 2, 35][rt.entropy() as usize % 3]);

@@ -28,7 +28,7 @@ async fn ship<R: Runtime>(rt: R, stop_after: Option<u64>) -> usize {
     let write = async move |batch: Vec<u64>| {
         clock.sleep(ms(clock.entropy() % 4)).await;
         let write = |n| {
-            ensure!(n % 5 != 0 && clock.entropy() % 4 != 0, "rejected");
+            ensure!(n % 5 != 0 && !clock.entropy().is_multiple_of(4), "rejected");
             record.push(n);
             Ok(())
         };
@@ -38,7 +38,7 @@ async fn ship<R: Runtime>(rt: R, stop_after: Option<u64>) -> usize {
     let record = set_aside.clone();
     let sink = async move |letter: Letter<u64, anyhow::Error>| {
         clock.yield_now().await;
-        ensure!(clock.entropy() % 2 == 0, "disk full");
+        ensure!(clock.entropy().is_multiple_of(2), "disk full");
         record.push(letter.item);
         Ok(())
     };

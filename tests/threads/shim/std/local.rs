@@ -37,7 +37,10 @@ impl<T: Copy> LocalKey<Cell<T>> {
         self.replace(value);
     }
 
-    pub fn take(&self) -> T where T: Default {
+    pub fn take(&self) -> T
+    where
+        T: Default,
+    {
         self.replace(T::default())
     }
 
@@ -51,7 +54,10 @@ impl<T> LocalKey<RefCell<T>> {
         self.replace(value);
     }
 
-    pub fn take(&self) -> T where T: Default {
+    pub fn take(&self) -> T
+    where
+        T: Default,
+    {
         self.replace(T::default())
     }
 

@@ -63,7 +63,7 @@ impl<P: Pool> TestClock<P> {
     }
 
     async fn race(self, duration: Duration) {
-        if self.entropy() % RACES_PER_TIMER > 0 {
+        if !self.entropy().is_multiple_of(RACES_PER_TIMER) {
             return pending().await;
         }
         self.0.rt.sleep(duration).await;
