@@ -3,13 +3,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 use super::disk::{BLOCK, Disk, RESERVE, is_out_of_space};
 
-/// The data file as redb sees it. It draws on the reserve when the disk is full, and works around redb 2.6 bugs.
+/// The data file as redb sees it. It draws on the reserve when the disk is full.
 ///
-/// Clones share one file handle. The engine keeps a clone, so the file stays locked while redb is reopened.
+/// Clones share one file handle. The engine keeps a clone, so the file stays locked while redb is
+/// reopened. For the same reason, redb's calls to lock and close the file are not forwarded.
 #[derive(Clone, Debug)]
 pub(super) struct Backend(Arc<Inner>);
 
@@ -63,24 +64,29 @@ impl Backend {
         if self.0.needs_rewrite.load(Relaxed) {
             let len = self.len()?;
             for start in (0..len).step_by(CHUNK as usize) {
-                let chunk = self.read(start, CHUNK.min(len - start) as usize)?;
+                let mut chunk = vec![0; CHUNK.min(len - start) as usize];
+                self.read(start, &mut chunk)?;
                 self.write(start, &chunk)?;
             }
         }
-        self.sync_data(false)?;
+        self.sync_data()?;
         self.0.needs_rewrite.store(false, Relaxed);
         Ok(())
     }
 
     /// Runs a write of `len` bytes. On a full disk it releases only as much of the reserve as the write needs, because
     /// another process could take anything that is left over.
-    fn with_reserve(&self, len: usize, write: impl Fn() -> io::Result<()>) -> io::Result<()> {
+    fn with_reserve(
+        &self,
+        len: usize,
+        write: impl Fn() -> Result<(), BackendError>,
+    ) -> io::Result<()> {
         if self.0.is_read_only.load(Relaxed) {
             return Err(ErrorKind::PermissionDenied.into());
         }
         let mut step = len.max(1).next_multiple_of(BLOCK) as u64;
         loop {
-            match write() {
+            match write().map_err(io::Error::from) {
                 Err(error) if is_out_of_space(&error) => {
                     if !self.release(step) {
                         self.0.ran_out_of_space.store(true, Relaxed);
@@ -102,45 +108,38 @@ impl Backend {
 }
 
 impl StorageBackend for Backend {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.0.file.len()
     }
 
-    fn read(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
-        // For a corrupt page number, redb would allocate terabytes, or loop forever on Windows.
-        if offset.saturating_add(len as u64) > self.len()? {
-            return Err(ErrorKind::UnexpectedEof.into());
-        }
-        self.0.file.read(offset, len)
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
+        self.0.file.read(offset, out)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let grows = len > self.len()?;
         self.with_reserve(BLOCK, || self.0.file.set_len(len))?;
-        if grows {
-            // redb can't open a file that is shorter than its header says, so the length must be durable first.
-            return self.sync_data(false);
-        }
-        if self.0.disk.reserve_size() < RESERVE {
-            // Move the freed space into the reserve before another process takes it. The next transaction reports any
-            // error.
+
+        if !grows && self.0.disk.reserve_size() < RESERVE {
+            // Move the freed space into the reserve before another process takes it. The next
+            // transaction reports any error.
             let _ = self.0.disk.fill_reserve();
         }
         Ok(())
     }
 
-    fn sync_data(&self, eventual: bool) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         // Never retry a sync: the OS reports lost writes once, and the next sync succeeds without them.
-        self.0.file.sync_data(eventual).inspect_err(|error| {
+        self.0.file.sync_data().inspect_err(|error| {
             self.0.needs_rewrite.store(true, Relaxed);
-            if is_out_of_space(error) {
+            if matches!(error, BackendError::Io(error) if is_out_of_space(error)) {
                 // Release as much of the reserve as possible, since we can't tell how much space the sync needed.
                 self.release(RESERVE);
             }
         })
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.with_reserve(data.len(), || self.0.file.write(offset, data))
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        Ok(self.with_reserve(data.len(), || self.0.file.write(offset, data))?)
     }
 }

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use mtaio_runtime::{Instant, Panic};
 use redb::{
-    Builder, Database, ReadableTable, ReadableTableMetadata, Table, TableDefinition,
-    WriteTransaction,
+    Builder, CompactionMode, Database, ReadableTable, ReadableTableMetadata, StorageBackend, Table,
+    TableDefinition, WriteTransaction,
 };
 
 use super::backend::Backend;
 use super::disk::{Disk, is_out_of_space};
-use super::pages::Pages;
+use super::pages::{Defect, Pages, write_empty_database};
 use super::space::fill_reserve;
 use crate::store::fields::{Fields, put_number};
 use crate::store::rows::{Row, Rows};
@@ -138,7 +138,9 @@ impl Engine {
 
     /// Moves all pages to the start of the file and truncates it.
     pub(super) fn compact(&mut self) -> Result<(), StoreError> {
-        self.with_database(0, |database| database.compact().map(drop).map_err(store_error))
+        self.with_database(0, |database| {
+            database.compact(CompactionMode::Balanced).map(drop).map_err(store_error)
+        })
     }
 
     /// Runs `work` on the database, which is reopened first if necessary.
@@ -158,25 +160,27 @@ impl Engine {
             work(database)
         });
         self.backend.set_reserve_floor(0);
-        let has_panicked = outcome.is_err();
         let result = outcome.and_then(|result| result);
         if matches!(result, Err(StoreError::Unavailable { .. } | StoreError::Damaged { .. })) {
-            // After a panic, block writes while closing, or redb would save its inconsistent state as a clean shutdown.
-            self.backend.set_read_only(has_panicked);
             self.close_database();
-            self.backend.set_read_only(false);
         }
         result
     }
 
     fn close_database(&mut self) {
-        let database = self.database.take();
-        let _ = catch_panic(|| drop(database));
+        if let Some(database) = self.database.take() {
+            close(database, &self.backend);
+        }
     }
 }
 
 impl Drop for Engine {
     fn drop(&mut self) {
+        // The header has two commit slots, and no checksum covers the bit that selects one. After
+        // an empty commit, both hold the same rows.
+        if let Some(database) = &self.database {
+            let _ = catch_panic(|| begin(database)?.commit().map_err(store_error));
+        }
         self.close_database();
     }
 }
@@ -194,17 +198,19 @@ fn open_file(disk: &Arc<dyn Disk>) -> Result<Backend, StoreError> {
         None => {
             disk.create(&|file| {
                 let backend = Backend::new(file, disk);
-                let created = open_database(&backend).map(drop);
+                let created = open_database(&backend).map(|database| close(database, &backend));
                 created.map_err(|error| open_error(&backend, &**disk, error))
             })?;
             disk.open()?.ok_or_else(|| disk.error(ErrorKind::NotFound.into()))?
         }
     };
-    let pages = Pages(file);
-    if pages.were_damaged_at_rest() {
-        return Err(StoreError::damaged("the file has a corrupt or missing page"));
+
+    let pages = Pages::new(file);
+    match pages.defect() {
+        Some(Defect::Corrupt) => Err(StoreError::damaged("the file has a corrupt or missing page")),
+        Some(Defect::Foreign) => Err(foreign_database()),
+        None => Ok(Backend::new(pages.into_file(), disk)),
     }
-    Ok(Backend::new(pages.0, disk))
 }
 
 /// Reports a full disk during `open` together with the path.
@@ -213,18 +219,37 @@ fn open_error(backend: &Backend, disk: &dyn Disk, error: StoreError) -> StoreErr
 }
 
 fn open_database(backend: &Backend) -> Result<Database, StoreError> {
+    if backend.len().map_err(store_error)? == 0 {
+        write_empty_database(backend).map_err(store_error)?;
+    }
     backend.make_durable().map_err(StoreError::unavailable)?;
+
     let mut builder = Builder::new();
-    // redb 3 and later can't read the default format of redb 2.
-    builder.create_with_file_format_v3(true).set_cache_size(CACHE_SIZE);
+    builder.set_cache_size(CACHE_SIZE);
     let database = builder.create_with_backend(backend.clone()).map_err(store_error)?;
-    claim(&database)?;
-    Ok(database)
+    match claim(&database) {
+        Ok(()) => Ok(database),
+        Err(error) => {
+            close(database, backend);
+            Err(error)
+        }
+    }
+}
+
+/// Closes the database without writing to the file, which already holds every commit.
+///
+/// redb would save its allocator state, which redb 2.6 can't read, and which may be inconsistent
+/// after a panic. The next open rebuilds it instead.
+fn close(database: Database, backend: &Backend) {
+    backend.set_read_only(true);
+    let _ = catch_panic(|| drop(database));
+    backend.set_read_only(false);
 }
 
 fn begin(database: &Database) -> Result<WriteTransaction, StoreError> {
     let mut transaction = database.begin_write().map_err(store_error)?;
-    // With one-phase commits, a crash while redb 2.6 repairs an earlier crash can roll back confirmed commits.
+    // After a one-phase commit, redb takes a corrupt page for an interrupted commit, and silently
+    // rolls it back.
     transaction.set_two_phase_commit(true);
     Ok(transaction)
 }
@@ -273,9 +298,7 @@ fn store_error(error: impl Into<redb::Error>) -> StoreError {
         redb::Error::Io(error) if error.kind() == ErrorKind::UnexpectedEof => {
             StoreError::damaged("the file is truncated")
         }
-        redb::Error::TableTypeMismatch { .. } | redb::Error::TableIsMultimap(_) => {
-            foreign_database()
-        }
+        redb::Error::TableTypeMismatch(_) | redb::Error::TableIsMultimap(_) => foreign_database(),
         redb::Error::UpgradeRequired(version) => {
             StoreError::damaged(format!("the file uses version {version} of the redb format"))
         }
@@ -301,7 +324,7 @@ impl Rows for FileRows<'_> {
 
     fn next(&self, prefix: &[u8], after: &[u8]) -> Result<Option<Row>, StoreError> {
         let range = (Bound::Excluded(after), Bound::Unbounded);
-        let Some(row) = self.table.range::<&[u8]>(range).map_err(store_error)?.next() else {
+        let Some(row) = self.table.range(range).map_err(store_error)?.next() else {
             return Ok(None);
         };
         let (key, value) = row.map_err(store_error)?;

@@ -4,7 +4,7 @@ use std::io::{self, ErrorKind};
 use std::sync::{Arc, Mutex};
 
 use mtaio_runtime::Runtime;
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 use super::disk::{BLOCK, Disk, Init, RESERVE};
 use crate::store::StoreError;
@@ -212,37 +212,37 @@ struct Handle {
 }
 
 impl Handle {
-    fn with<T>(&self, work: impl FnOnce(&mut State) -> io::Result<T>) -> io::Result<T> {
+    fn with<T>(&self, work: impl FnOnce(&mut State) -> io::Result<T>) -> Result<T, BackendError> {
         let mut state = lock(&self.disk.0);
         if state.crashes != self.crashes {
-            return Err(io::Error::other("the disk has crashed"));
+            return Err(io::Error::other("the disk has crashed").into());
         }
-        work(&mut state)
+        Ok(work(&mut state)?)
     }
 }
 
 impl StorageBackend for Handle {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.with(|state| Ok(state.len))
     }
 
-    fn read(&self, offset: u64, len: usize) -> io::Result<Vec<u8>> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.with(|state| {
-            if offset + len as u64 > state.len {
+            if offset + out.len() as u64 > state.len {
                 return Err(ErrorKind::UnexpectedEof.into());
             }
-            let mut bytes = vec![0; len];
-            for_each_block(offset, len, |number, within, part| {
+            out.fill(0);
+            for_each_block(offset, out.len(), |number, within, part| {
                 let block = state.blocks.as_ref().and_then(|blocks| blocks.get(&number)?.as_ref());
                 if let Some(block) = block {
-                    bytes[part].copy_from_slice(&block[within]);
+                    out[part].copy_from_slice(&block[within]);
                 }
             });
-            Ok(bytes)
+            Ok(())
         })
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         self.with(|state| {
             state.count_operation()?;
             let State { blocks, unsynced, .. } = state;
@@ -255,7 +255,7 @@ impl StorageBackend for Handle {
         })
     }
 
-    fn sync_data(&self, _eventual: bool) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.with(|state| {
             state.count_operation()?;
             let unsynced = std::mem::take(&mut state.unsynced);
@@ -270,7 +270,7 @@ impl StorageBackend for Handle {
         })
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         self.with(|state| {
             state.count_operation()?;
             if offset + data.len() as u64 > state.len {

@@ -4,28 +4,35 @@
 //! on redb, which reaches the `disk` through `backend`. `space` handles a full disk, and `recover` a damaged file,
 //! with the rows that `found` collects from its `pages`.
 //!
-//! # redb 2.6
+//! # Failures
 //!
-//! We stay on redb 2.6, because we support Rust 1.85, and redb 4.6 needs 1.90. The table lists the
-//! fixes up to redb 4.6 that affect us. The others concern features that we don't use, such as
-//! savepoints, multimaps and non-durable commits.
+//! | problem | what we do |
+//! | --- | --- |
+//! | redb's repair assumes that what it reads is on disk | sync before opening, and rewrite the file after a failed sync |
+//! | after a one-phase commit, redb takes a corrupt page for a crash, and rolls the commit back | use two-phase commits, at the cost of a second sync. Only compaction, which changes no jobs, commits in one phase |
+//! | redb refuses to continue after a failed commit or a panic | reopen it |
+//! | redb writes to a file before verifying it, and can panic on corrupt pages | verify all row pages first, and catch panics |
+//! | a file with many live pages isn't worth compacting | let pushes reuse free pages inside the file |
 //!
-//! | problem in redb 2.6 | fixed in | what we do |
-//! | --- | --- | --- |
-//! | a power cut while the file grows can leave it unopenable | 4.2 | sync after growing the file, and before opening it |
-//! | a crash during the repair of an earlier crash can roll back commits | 4.2 | use two-phase commits, at the cost of a second sync. Only compaction, which changes no jobs, still commits in one phase |
-//! | a repair can fall back to a commit whose checksum is wrong | 4.6 | nothing more: there is no fallback after a two-phase commit |
-//! | using the database after a failed commit or a panic can corrupt it or leak pages | 4.2, 4.3 | reopen it, and block its writes on close after a panic |
-//! | corrupt pages can cause panics, huge allocations, endless recursion, or a hang on Windows | 4.2, 4.5 | verify all row pages on open, check reads against the file's length, and catch panics |
-//! | a leaf overflows at 65,536 entries appended in one transaction | 4.2 | keep transactions far smaller |
-//! | compaction can stop before the file has fully shrunk | 4.2, 4.4 | let pushes reuse free pages inside the file |
-//! | a torn write within the header's first sector can leave the file unopenable | 4.2 | nothing: we assume that sector writes are atomic. `FileStore::recover` doesn't need the header |
+//! We assume that sector writes are atomic. `FileStore::recover` doesn't need the file's header.
+//!
+//! # Compatibility with redb 2.6
+//!
+//! Users can roll back to the last release, which uses redb 2.6. Both versions have the same file
+//! format, but redb's defaults would prevent a rollback:
+//!
+//! | redb 2.6 | what we do |
+//! | --- | --- |
+//! | panics on the allocator state that redb saves on close | block writes while closing, so every open rebuilds that state from the pages |
+//! | panics when it grows a file without region headers | write the header of a new file ourselves, in `pages` |
+//! | doesn't see redb's byte-range locks on Linux | lock the whole file, in `locked_file` |
 
 mod backend;
 mod batch;
 mod disk;
 mod engine;
 mod found;
+mod locked_file;
 mod memory_disk;
 mod pages;
 mod recover;

@@ -1,11 +1,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 use twox_hash::XxHash3_128;
 
 use crate::store::fields::Fields;
-use crate::store::table::{Keys, LAST_QUEUE_KEY, Table};
+use crate::store::table::{FORMAT_KEY, Keys, LAST_QUEUE_KEY, Table};
 
 /// Reads the intact pages of a file that may be damaged.
 ///
@@ -13,7 +13,19 @@ use crate::store::table::{Keys, LAST_QUEUE_KEY, Table};
 /// commits, and each branch page holds the checksums of its children.
 ///
 /// [format]: https://github.com/cberner/redb/blob/master/docs/design.md
-pub(super) struct Pages(pub(super) Box<dyn StorageBackend>);
+pub(super) struct Pages {
+    file: Box<dyn StorageBackend>,
+    /// [`REGION_HEADER_PAGES`], or 0 in a file that redb has initialized itself.
+    region_header_pages: u64,
+}
+
+/// Why a file must not be handed to redb, which writes to every file that it opens.
+pub(super) enum Defect {
+    /// A page of the last commit is corrupt or missing.
+    Corrupt,
+    /// The database belongs to another program.
+    Foreign,
+}
 
 const PAGE: u64 = 4096;
 
@@ -21,14 +33,21 @@ const PAGE: u64 = 4096;
 const REGION_HEADER_PAGES: u64 = 130;
 const REGION_DATA_PAGES: u64 = 1 << 20;
 
+/// The first bytes of the file.
+const MAGIC: &[u8] = b"redb\x1a\n\xa9\r\n";
 /// The offset of the flags in the file header.
 const FLAGS: usize = 9;
 /// The flag that selects the slot of the last commit.
 const PRIMARY_SLOT_FLAG: u8 = 1;
-/// The flag that is set while the file is open, and so after a crash.
+/// The flag that is set unless redb has saved its allocator state and closed the file.
 const RECOVERY_FLAG: u8 = 2;
+/// The flag that is set if the last commit had two phases.
+const TWO_PHASE_FLAG: u8 = 4;
 /// Where the file header stores the page size and the two region sizes.
 const LAYOUT: Range<usize> = 12..24;
+/// Where it stores the number of full regions, and of data pages in the last, partial one.
+const FULL_REGIONS: Range<usize> = 24..28;
+const TRAILING_PAGES: Range<usize> = 28..32;
 /// The two commit slots in the file header.
 const SLOTS: [Range<usize>; 2] = [64..192, 192..320];
 
@@ -42,6 +61,8 @@ const SLOT_CHECKSUM: usize = 112;
 // Offsets in a table definition.
 const TABLE_HAS_ROOT: usize = 9;
 const TABLE_ROOT: usize = 10;
+const TABLE_HAS_FIXED_KEYS: usize = 42;
+const TABLE_HAS_FIXED_VALUES: usize = 47;
 
 // A page starts with its type. The number of keys is at `KEY_COUNT`.
 const LEAF: u8 = 1;
@@ -116,6 +137,18 @@ struct Walk {
 }
 
 impl Pages {
+    pub(super) fn new(file: Box<dyn StorageBackend>) -> Self {
+        let mut pages = Self { file, region_header_pages: REGION_HEADER_PAGES };
+        if pages.read(0, LAYOUT.end).is_some_and(|header| header[LAYOUT] == layout(0)) {
+            pages.region_header_pages = 0;
+        }
+        pages
+    }
+
+    pub(super) fn into_file(self) -> Box<dyn StorageBackend> {
+        self.file
+    }
+
     /// Visits the rows of the last commit, and returns the unreadable ranges. Then it visits rows that may fill those
     /// gaps: from older commits, newest first, and finally from orphan pages.
     pub(super) fn rows(&self, mut visit: impl FnMut(Source, &[u8], &[u8], u64)) -> Gaps {
@@ -144,29 +177,55 @@ impl Pages {
         gaps
     }
 
-    /// Returns whether the file was closed cleanly but has a corrupt or missing page. redb itself only verifies checksums
-    /// after a crash.
-    pub(super) fn were_damaged_at_rest(&self) -> bool {
-        let Some(header) = self.read(0, PAGE as usize) else { return false };
+    /// Verifies the last commit. Returns `None` if it is intact, or if only redb can tell: the
+    /// header is unknown, or a crash may have interrupted a one-phase commit.
+    pub(super) fn defect(&self) -> Option<Defect> {
+        let header = self.read(0, PAGE as usize)?;
         let flags = header[FLAGS];
         let slot = &header[SLOTS[usize::from(flags & PRIMARY_SLOT_FLAG)].clone()];
-        let layout = [PAGE, REGION_HEADER_PAGES, REGION_DATA_PAGES]
-            .map(|size| (size as u32).to_le_bytes())
-            .concat();
-        let is_known = header[LAYOUT] == layout && slot[SLOT_VERSION] == VERSION;
-        let Some((_, tables)) = commit(slot).filter(|_| is_known && flags & RECOVERY_FLAG == 0)
-        else {
-            return false;
-        };
+        let is_known = slot[SLOT_VERSION] == VERSION;
+        let is_complete = flags & RECOVERY_FLAG == 0 || flags & TWO_PHASE_FLAG != 0;
+        let (_, tables) = commit(slot).filter(|_| is_known && is_complete)?;
+
         let has_gaps = |root| !self.tree(Some(root), &mut |_, _, _| {}).gaps.0.is_empty();
-        let rows = self.get(tables, ROWS).and_then(|table| table_root(&table));
-        has_gaps(tables) || rows.is_some_and(has_gaps)
+        if !self.matches_layout(&header) || has_gaps(tables) {
+            return Some(Defect::Corrupt);
+        }
+
+        let table = self.get(tables, ROWS).filter(|table| has_variable_width(table));
+        match table.and_then(|table| table_root(&table)) {
+            Some(rows) if has_gaps(rows) => Some(Defect::Corrupt),
+            Some(rows) if self.get(rows, FORMAT_KEY).is_some() => None,
+            _ => Some(Defect::Foreign),
+        }
+    }
+
+    /// Returns whether the header's layout is valid, and the file is at least that long. Otherwise
+    /// redb would adjust the header before it notices the damage.
+    fn matches_layout(&self, header: &[u8]) -> bool {
+        let number = |field: Range<usize>| {
+            header[field].first_chunk().map_or(0, |bytes| u64::from(u32::from_le_bytes(*bytes)))
+        };
+        let full = number(FULL_REGIONS) * (self.region_header_pages + REGION_DATA_PAGES);
+        let trailing = match number(TRAILING_PAGES) {
+            0 => 0,
+            pages => self.region_header_pages + pages,
+        };
+
+        let is_truncated = self.file.len().is_ok_and(|len| len / PAGE < 1 + full + trailing);
+        header[LAYOUT] == layout(self.region_header_pages) && !is_truncated
     }
 
     /// Reads a byte range of the file.
     pub(super) fn read(&self, at: u64, length: usize) -> Option<Vec<u8>> {
-        let end = at.checked_add(length as u64)?;
-        if end <= self.0.len().ok()? { self.0.read(at, length).ok() } else { None }
+        // Check before allocating, because a corrupt page can claim any length.
+        if at.checked_add(length as u64)? > self.file.len().ok()? {
+            return None;
+        }
+
+        let mut bytes = vec![0; length];
+        self.file.read(at, &mut bytes).ok()?;
+        Some(bytes)
     }
 
     /// Returns the roots of the rows table in the last two commits, newest first. `None` stands for a lost root.
@@ -181,7 +240,7 @@ impl Pages {
     /// Scans all pages for roots of the rows table, and returns them newest first. This works even if the header is
     /// damaged, and it also finds older commits.
     fn find_roots(&self) -> Vec<Link> {
-        let pages = self.0.len().unwrap_or(0) / PAGE;
+        let pages = self.file.len().unwrap_or(0) / PAGE;
         let mut found = Vec::new();
         for number in 1..pages {
             let Some(page) = self.read(number * PAGE, PAGE as usize) else { continue };
@@ -266,8 +325,9 @@ impl Pages {
 
     /// Visits the rows of every page that looks like a leaf, except for the `known` pages.
     fn visit_orphans(&self, known: &BTreeSet<u64>, visit: Visit<'_>) {
-        let known: BTreeMap<u64, u64> = known.iter().filter_map(|page| extent(*page)).collect();
-        for number in 1..self.0.len().unwrap_or(0) / PAGE {
+        let known: BTreeMap<u64, u64> =
+            known.iter().filter_map(|page| self.extent(*page)).collect();
+        for number in 1..self.file.len().unwrap_or(0) / PAGE {
             let at = number * PAGE;
             let before = known.range(..=at).next_back();
             if before.is_some_and(|(start, size)| at - start < *size) {
@@ -277,8 +337,8 @@ impl Pages {
             let Some((Node::Leaf { rows }, end)) = parse(&head) else { continue };
             // A large page starts at a multiple of its size.
             let size = (end as u64).div_ceil(PAGE).next_power_of_two();
-            let place = ((number - 1) % (REGION_HEADER_PAGES + REGION_DATA_PAGES))
-                .checked_sub(REGION_HEADER_PAGES);
+            let place = ((number - 1) % (self.region_header_pages + REGION_DATA_PAGES))
+                .checked_sub(self.region_header_pages);
             if place.is_some_and(|place| place % size == 0) {
                 if let Some(page) = self.read(at, end) {
                     visit_leaf(at, &page, rows, visit);
@@ -289,12 +349,56 @@ impl Pages {
 
     /// Reads a page. Returns `None` if its checksum doesn't match.
     fn node(&self, link: Link) -> Option<(u64, Vec<u8>, Node)> {
-        let (at, size) = extent(link.number)?;
+        let (at, size) = self.extent(link.number)?;
         let page = self.read(at, usize::try_from(size).ok()?)?;
         let (node, end) = parse(&page)?;
         let is_valid = XxHash3_128::oneshot(page.get(..end)?) == link.checksum;
         is_valid.then_some((at, page, node))
     }
+
+    /// Returns the offset and size of a page.
+    fn extent(&self, number: u64) -> Option<(u64, u64)> {
+        // From the top: 5 bits for the size as a power of two, 19 unused, 20 for the region, 20 for
+        // the index in it.
+        const ORDER_SHIFT: u32 = 59;
+        const REGION_SHIFT: u32 = 20;
+        const MASK: u64 = (1 << REGION_SHIFT) - 1;
+        let size = PAGE.checked_shl((number >> ORDER_SHIFT) as u32)?;
+        let region = (number >> REGION_SHIFT) & MASK;
+        let place = (number & MASK).checked_mul(size)?;
+
+        let region_start = 1 + region * (self.region_header_pages + REGION_DATA_PAGES);
+        Some(((region_start + self.region_header_pages) * PAGE + place, size))
+    }
+}
+
+/// Initializes an empty file as a database without tables.
+///
+/// redb would omit the region headers. They are unused, but redb 2.6 can't grow a file without
+/// them.
+pub(super) fn write_empty_database(file: &impl StorageBackend) -> Result<(), BackendError> {
+    const DATA_PAGES: u32 = 256;
+
+    let mut header = vec![0; PAGE as usize];
+    header[..MAGIC.len()].copy_from_slice(MAGIC);
+    header[FLAGS] = TWO_PHASE_FLAG;
+    header[LAYOUT].copy_from_slice(&layout(REGION_HEADER_PAGES));
+    header[TRAILING_PAGES].copy_from_slice(&DATA_PAGES.to_le_bytes());
+    for slot in SLOTS {
+        let (fields, checksum) = header[slot].split_at_mut(SLOT_CHECKSUM);
+        fields[SLOT_VERSION] = VERSION;
+        checksum.copy_from_slice(&XxHash3_128::oneshot(fields).to_le_bytes());
+    }
+
+    // redb can't open a file that is shorter than its header says, so sync the length first.
+    file.set_len((1 + REGION_HEADER_PAGES + u64::from(DATA_PAGES)) * PAGE)?;
+    file.sync_data()?;
+    file.write(0, &header)
+}
+
+/// Returns the bytes at [`LAYOUT`] in the file header.
+fn layout(region_header_pages: u64) -> Vec<u8> {
+    [PAGE, region_header_pages, REGION_DATA_PAGES].map(|size| (size as u32).to_le_bytes()).concat()
 }
 
 fn visit_leaf(at: u64, page: &[u8], rows: Vec<(Range<usize>, Range<usize>)>, visit: Visit<'_>) {
@@ -304,23 +408,6 @@ fn visit_leaf(at: u64, page: &[u8], rows: Vec<(Range<usize>, Range<usize>)>, vis
     }
 }
 
-/// Returns the offset and size of a page.
-fn extent(number: u64) -> Option<(u64, u64)> {
-    // From the top: 5 bits for the size as a power of two, 19 unused, 20 for the region, 20 for the index in it.
-    const ORDER_SHIFT: u32 = 59;
-    const REGION_SHIFT: u32 = 20;
-    const MASK: u64 = (1 << REGION_SHIFT) - 1;
-    let size = PAGE.checked_shl((number >> ORDER_SHIFT) as u32)?;
-    let region = (number >> REGION_SHIFT) & MASK;
-    let place = (number & MASK).checked_mul(size)?;
-    Some((
-        PAGE + region * (REGION_HEADER_PAGES + REGION_DATA_PAGES) * PAGE
-            + REGION_HEADER_PAGES * PAGE
-            + place,
-        size,
-    ))
-}
-
 /// Parses a commit slot into its transaction id and the root of its table definitions.
 fn commit(slot: &[u8]) -> Option<(u64, Link)> {
     let is_valid = XxHash3_128::oneshot(&slot[..SLOT_CHECKSUM])
@@ -328,6 +415,11 @@ fn commit(slot: &[u8]) -> Option<(u64, Link)> {
     let has_root = slot[SLOT_HAS_ROOT] != 0;
     let number = u64::from_le_bytes(*slot[SLOT_TRANSACTION..].first_chunk()?);
     Some((number, link(&slot[SLOT_ROOT..])?)).filter(|_| is_valid && has_root)
+}
+
+/// Returns whether a table's keys and values vary in length. [`parse`] can't read other tables.
+fn has_variable_width(definition: &[u8]) -> bool {
+    [TABLE_HAS_FIXED_KEYS, TABLE_HAS_FIXED_VALUES].iter().all(|at| definition.get(*at) == Some(&0))
 }
 
 fn table_root(definition: &[u8]) -> Option<Link> {

@@ -51,7 +51,7 @@ pub(super) fn recover<R: Runtime>(
         source: kind.into(),
     };
     let disk = SystemDisk::new(damaged);
-    let pages = Pages(disk.open()?.ok_or_else(|| failed(damaged, ErrorKind::NotFound))?);
+    let pages = Pages::new(disk.open()?.ok_or_else(|| failed(damaged, ErrorKind::NotFound))?);
     if new.exists() {
         return Err(failed(new, ErrorKind::AlreadyExists));
     }

@@ -122,7 +122,7 @@ impl Space {
 
     fn measure(&mut self, engine: &mut Engine, mut size: u64) -> Result<(), StoreError> {
         let live = engine.live_bytes()?;
-        // redb only truncates a file if at least half of it is free.
+        // Compaction blocks all calls and needs space itself, so it has to be worth it.
         if live <= size / 2 {
             engine.compact()?;
             self.refill(engine.disk());

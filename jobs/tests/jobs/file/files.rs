@@ -124,7 +124,7 @@ fn damaged_files_are_refused() {
     fs::remove_file(&path).unwrap();
     drop(FileStore::open(&path).unwrap());
     let whole = fs::read(&path).unwrap();
-    for length in [100, 5_000, whole.len() / 2] {
+    for length in [100, 5_000, whole.len() / 2, whole.len() - 4_096] {
         fs::write(&path, &whole[..length]).unwrap();
         let refusal = refused(&path);
         assert!(refusal.starts_with("the job store is damaged: "), "{length} bytes: {refusal}");
@@ -132,6 +132,37 @@ fn damaged_files_are_refused() {
     }
     fs::write(&path, &whole).unwrap();
     assert!(FileStore::open(&path).is_ok());
+}
+
+#[test]
+fn a_flipped_bit_in_the_header_loses_no_job() {
+    /// The fields before the commit slots, which have no checksum.
+    const UNCHECKED_BYTES: usize = 32;
+
+    Sim::run(0, |rt| async move {
+        let folder = Folder::new();
+        let queue = builder("tests").build(&rt, FileStore::open(folder.file()).unwrap()).unwrap();
+        push(&queue, &["a", "b"]).await;
+        drop(queue);
+        let whole = fs::read(folder.file()).unwrap();
+
+        for at in 0..UNCHECKED_BYTES {
+            let mut damaged = whole.clone();
+            damaged[at] ^= 1;
+            fs::write(folder.file(), &damaged).unwrap();
+
+            match FileStore::open(folder.file()) {
+                Ok(store) => {
+                    let queue: JobQueue<String> = builder("tests").build(&rt, store).unwrap();
+                    assert_eq!(queue.counts().await.unwrap().waiting, 2, "byte {at}");
+                }
+                Err(error) => {
+                    assert!(matches!(error, StoreError::Damaged { .. }), "byte {at}: {error}");
+                    assert!(fs::read(folder.file()).unwrap() == damaged, "byte {at}: changed");
+                }
+            }
+        }
+    });
 }
 
 #[test]
@@ -152,8 +183,59 @@ fn a_database_of_another_program_is_refused() {
         transaction.open_table(table).unwrap().insert(1, 1).unwrap();
         transaction.commit().unwrap();
         drop(database);
+        let before = fs::read(folder.file()).unwrap();
+
         let text = "the job store is damaged: the file is a redb database of another program";
         assert_eq!(refused(&folder.file()), text);
+        assert!(fs::read(folder.file()).unwrap() == before, "the file should be unchanged");
+    }
+}
+
+/// redb 2.6 takes a whole-file lock, and later versions take byte-range locks.
+#[test]
+fn a_store_and_both_kinds_of_lock_exclude_each_other() {
+    let folder = Folder::new();
+    let is_in_use = || matches!(FileStore::open(folder.file()), Err(StoreError::InUse { .. }));
+
+    let store = FileStore::open(folder.file()).unwrap();
+    let file = fs::File::open(folder.file()).unwrap();
+    assert!(matches!(file.try_lock(), Err(fs::TryLockError::WouldBlock)));
+    let database = redb::Database::open(folder.file());
+    assert!(matches!(database, Err(redb::DatabaseError::DatabaseAlreadyOpen)));
+    drop(store);
+
+    file.try_lock().unwrap();
+    assert!(is_in_use());
+    file.unlock().unwrap();
+
+    let _database = redb::Database::open(folder.file()).unwrap();
+    assert!(is_in_use());
+}
+
+/// redb 2.6 panics on a later version's allocator state, and when it grows a file without region
+/// headers.
+#[test]
+fn a_closed_file_stays_usable_by_redb_2_6() {
+    // From redb's description of its file header.
+    const REGION_HEADER_PAGES: std::ops::Range<usize> = 16..20;
+    const ALLOCATOR_TABLE: &[u8] = b"allocator_state";
+
+    for starts_empty in [false, true] {
+        let folder = Folder::new();
+        if starts_empty {
+            fs::write(folder.file(), "").unwrap();
+        }
+        let has_allocator_state = || {
+            let file = fs::read(folder.file()).unwrap();
+            file.windows(ALLOCATOR_TABLE.len()).any(|name| name == ALLOCATOR_TABLE)
+        };
+
+        drop(FileStore::open(folder.file()).unwrap());
+        assert_eq!(fs::read(folder.file()).unwrap()[REGION_HEADER_PAGES], 130_u32.to_le_bytes());
+        assert!(!has_allocator_state());
+
+        drop(redb::Database::open(folder.file()).unwrap());
+        assert!(has_allocator_state(), "redb should save the state under this name");
     }
 }
 

@@ -174,7 +174,7 @@ fn a_job_that_does_not_fit_is_rejected() {
     Sim::run(0, |rt| async move { job_larger_than_the_disk(&rt, &Disk::memory()).await });
 }
 
-/// redb can't shrink a file that is more than half full, so the pushes have to reuse space inside it.
+/// A file that is more than half full isn't compacted, so the pushes have to reuse space inside it.
 #[test]
 fn pushes_reuse_space_while_another_queue_keeps_its_jobs() {
     Sim::run(0, |rt| async move {
