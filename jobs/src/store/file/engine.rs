@@ -206,7 +206,7 @@ fn open_file(disk: &Arc<dyn Disk>) -> Result<Backend, StoreError> {
     };
 
     let pages = Pages::new(file);
-    match pages.defect() {
+    match pages.defect().map_err(store_error)? {
         Some(Defect::Corrupt) => Err(StoreError::damaged("the file has a corrupt or missing page")),
         Some(Defect::Foreign) => Err(foreign_database()),
         None => Ok(Backend::new(pages.into_file(), disk)),

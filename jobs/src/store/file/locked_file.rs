@@ -20,7 +20,8 @@ impl LockedFile {
         let lock = file.try_clone().map_err(TryLockError::Error)?;
         let data = FileBackend::new(file);
 
-        // A program that opens the file with redb itself holds only byte-range locks.
+        // A program that opens the file with redb itself holds only byte-range locks. On Windows,
+        // this query always fails, but there `try_lock` sees those locks too.
         if matches!(data.query_lock_range(Unbounded, Unbounded), Ok(true)) {
             return Err(TryLockError::WouldBlock);
         }

@@ -87,13 +87,13 @@ impl MemoryDisk {
         state.operations_left = None;
         let lost = std::mem::take(&mut state.lost).into_iter().map(|block| (block, true));
         let unsynced = std::mem::take(&mut state.unsynced).into_iter();
-        let unsynced = unsynced.map(|block| (block, rt.entropy() % 2 == 0));
+        let unsynced = unsynced.map(|block| (block, rt.entropy().is_multiple_of(2)));
         for ((number, before), is_lost) in unsynced.chain(lost) {
             if let Some(blocks) = state.blocks.as_mut().filter(|_| is_lost) {
                 blocks.insert(number, before);
             }
         }
-        if state.len != state.synced_len && rt.entropy() % 2 == 0 {
+        if state.len != state.synced_len && rt.entropy().is_multiple_of(2) {
             state.len = state.synced_len;
         }
         state.synced_len = state.len;

@@ -1,3 +1,4 @@
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
@@ -17,6 +18,8 @@ pub(super) struct Pages {
     file: Box<dyn StorageBackend>,
     /// [`REGION_HEADER_PAGES`], or 0 in a file that redb has initialized itself.
     region_header_pages: u64,
+    /// The last I/O error, which makes a page look damaged.
+    read_error: Cell<Option<BackendError>>,
 }
 
 /// Why a file must not be handed to redb, which writes to every file that it opens.
@@ -138,7 +141,8 @@ struct Walk {
 
 impl Pages {
     pub(super) fn new(file: Box<dyn StorageBackend>) -> Self {
-        let mut pages = Self { file, region_header_pages: REGION_HEADER_PAGES };
+        let mut pages =
+            Self { file, region_header_pages: REGION_HEADER_PAGES, read_error: Cell::new(None) };
         if pages.read(0, LAYOUT.end).is_some_and(|header| header[LAYOUT] == layout(0)) {
             pages.region_header_pages = 0;
         }
@@ -179,7 +183,12 @@ impl Pages {
 
     /// Verifies the last commit. Returns `None` if it is intact, or if only redb can tell: the
     /// header is unknown, or a crash may have interrupted a one-phase commit.
-    pub(super) fn defect(&self) -> Option<Defect> {
+    pub(super) fn defect(&self) -> Result<Option<Defect>, BackendError> {
+        let defect = self.apparent_defect();
+        self.read_error.take().map_or(Ok(defect), Err)
+    }
+
+    fn apparent_defect(&self) -> Option<Defect> {
         let header = self.read(0, PAGE as usize)?;
         let flags = header[FLAGS];
         let slot = &header[SLOTS[usize::from(flags & PRIMARY_SLOT_FLAG)].clone()];
@@ -219,12 +228,13 @@ impl Pages {
     /// Reads a byte range of the file.
     pub(super) fn read(&self, at: u64, length: usize) -> Option<Vec<u8>> {
         // Check before allocating, because a corrupt page can claim any length.
-        if at.checked_add(length as u64)? > self.file.len().ok()? {
+        let remember = |error| self.read_error.set(Some(error));
+        if at.checked_add(length as u64)? > self.file.len().map_err(remember).ok()? {
             return None;
         }
 
         let mut bytes = vec![0; length];
-        self.file.read(at, &mut bytes).ok()?;
+        self.file.read(at, &mut bytes).map_err(remember).ok()?;
         Some(bytes)
     }
 
@@ -339,10 +349,10 @@ impl Pages {
             let size = (end as u64).div_ceil(PAGE).next_power_of_two();
             let place = ((number - 1) % (self.region_header_pages + REGION_DATA_PAGES))
                 .checked_sub(self.region_header_pages);
-            if place.is_some_and(|place| place % size == 0) {
-                if let Some(page) = self.read(at, end) {
-                    visit_leaf(at, &page, rows, visit);
-                }
+            if place.is_some_and(|place| place % size == 0)
+                && let Some(page) = self.read(at, end)
+            {
+                visit_leaf(at, &page, rows, visit);
             }
         }
     }
@@ -414,7 +424,7 @@ fn commit(slot: &[u8]) -> Option<(u64, Link)> {
         == u128::from_le_bytes(*slot[SLOT_CHECKSUM..].first_chunk()?);
     let has_root = slot[SLOT_HAS_ROOT] != 0;
     let number = u64::from_le_bytes(*slot[SLOT_TRANSACTION..].first_chunk()?);
-    Some((number, link(&slot[SLOT_ROOT..])?)).filter(|_| is_valid && has_root)
+    (is_valid && has_root).then_some((number, link(&slot[SLOT_ROOT..])?))
 }
 
 /// Returns whether a table's keys and values vary in length. [`parse`] can't read other tables.
