@@ -1,6 +1,7 @@
 //! Keeps a run from dropping the errors in its outputs.
 
 use std::any::type_name;
+use std::convert::Infallible;
 
 use crate::config::{ConfigError, check};
 
@@ -15,8 +16,9 @@ pub(crate) fn check_dropped_output<Out>() -> Result<(), ConfigError> {
 /// Stable Rust can't specialize on a type, so this goes by its name. The format of names is
 /// unspecified, so the name is compared with that of another `Result`.
 fn can_fail(output: &str) -> bool {
-    let result = type_name::<Result<(), ()>>();
-    output.split('<').next() == result.split('<').next() && !output.ends_with("::Infallible>")
+    let result = type_name::<Result<(), Infallible>>();
+    let never = result.trim_start_matches(|c| c != ',');
+    output.split('<').next() == result.split('<').next() && !output.ends_with(never)
 }
 
 #[cfg(test)]
