@@ -25,6 +25,8 @@ enum Loss {
     Number(f64),
     #[error("JSON can't tell `Some(None)` and `Some(())` from `None`")]
     SomeNull,
+    #[error("postcard can't store a value whose `Display` fails")]
+    Unprintable,
 }
 
 pub(super) fn lossless<T: Serialize, O>(
@@ -185,7 +187,12 @@ impl<'a, S: Serializer> Serializer for Lossless<'a, S> {
     );
 
     fn collect_str<T: fmt::Display + ?Sized>(self, value: &T) -> Result<S::Ok, S::Error> {
-        self.to.collect_str(value)
+        // postcard ignores the error, and would store the text up to there.
+        let watched = fmt::from_fn(|f| {
+            let printed = value.fmt(f);
+            self.place.check(Format::Postcard, printed.is_err(), Loss::Unprintable).and(printed)
+        });
+        self.to.collect_str(&watched)
     }
 
     fn is_human_readable(&self) -> bool {

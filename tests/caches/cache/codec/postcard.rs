@@ -1,11 +1,11 @@
 //! `Postcard` returns the value that was stored, or rejects it.
 
 use std::collections::BTreeMap;
-use std::fmt::Debug;
+use std::fmt::{self, Debug};
 
 use mtaio::cache::{Codec, Postcard};
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 use crate::cache::codec::sent;
 
@@ -153,6 +153,21 @@ fn values_of_all_kinds_round_trip() {
     assert!(sent(&Postcard, &f64::NAN).unwrap().is_nan());
     let address = std::net::IpAddr::from([127, 0, 0, 1]);
     returns((address, std::time::Duration::MAX));
+}
+
+#[test]
+fn text_that_fails_halfway_is_rejected() {
+    #[derive(Deserialize, Debug)]
+    struct Date(String);
+
+    impl Serialize for Date {
+        fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+            to.collect_str(&fmt::from_fn(|f| f.write_str(&self.0).and(Err(fmt::Error))))
+        }
+    }
+
+    let error = sent(&Postcard, &Date("2027-01".into())).unwrap_err();
+    assert!(error.contains("`Display`"), "{error}");
 }
 
 #[test]
