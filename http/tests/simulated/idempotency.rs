@@ -316,7 +316,7 @@ fn ticking(
         count.fetch_add(1, Ordering::Relaxed);
         let (rt, sent) = (clock.clone(), Arc::clone(&sent));
         let next = Box::pin(rt.sleep(seconds(1)));
-        let response = Response::builder().status(201).header("content-type", of_type);
+        let response = Response::builder().status(201).header("content-type", of_type.as_bytes());
         let response = response.body(Ticks { rt, next, sent, end }).unwrap();
         async { Ok(response) }
     });

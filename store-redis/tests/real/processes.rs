@@ -118,7 +118,7 @@ async fn work(on: On, log: Log) {
         stop.cancel();
     };
     let run = queue.run(8, async |job: Job<String>| {
-        let start = format!("{} {} {}", job.key().unwrap_or_default(), &*job, job.fence());
+        let start = format!("{} {} {}", job.key().unwrap_or_default(), *job, job.fence());
         log.note("starts", &start);
         let _running = Running(log.clone(), start.clone());
         on.rt.sleep(ms(10)).await;

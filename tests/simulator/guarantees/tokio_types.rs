@@ -80,7 +80,7 @@ fn channels_and_notify_are_deterministic() {
 }
 
 #[test]
-fn watch_and_barrier_are_not_deterministic() {
+fn watch_is_not_deterministic() {
     let watching = async |rt: Sim| {
         let sender = watch::Sender::new(());
         let waiter = || {
@@ -90,7 +90,10 @@ fn watch_and_barrier_are_not_deterministic() {
         contend(rt, waiter, || sender.send_replace(())).await;
     };
     assert_eq!(diagnosis(watching), Some(Diagnosis::Nondeterminism));
+}
 
+#[test]
+fn barrier_is_deterministic() {
     let meeting = async |rt: Sim| {
         let barrier = Arc::new(Barrier::new(8));
         let waiter = || {
@@ -99,7 +102,7 @@ fn watch_and_barrier_are_not_deterministic() {
         };
         contend(rt, waiter, || ()).await;
     };
-    assert_eq!(diagnosis(meeting), Some(Diagnosis::Nondeterminism));
+    assert_eq!(diagnosis(meeting), None);
 }
 
 #[test]

@@ -99,7 +99,7 @@ async fn sum(batch: Vec<u64>) -> u64 {
 }
 
 async fn long_tail(item: u64) -> u64 {
-    let millis = if item % 100 == 0 { 40 } else { 1 };
+    let millis = if item.is_multiple_of(100) { 40 } else { 1 };
     tokio::time::sleep(Duration::from_millis(millis)).await;
     item
 }

@@ -5,6 +5,10 @@
 
 use std::io::Write;
 
+// Only the tests use it, so Cargo would call it unused.
+#[cfg(feature = "_tests")]
+use redis as _;
+
 mod decode;
 #[cfg(test)]
 mod tests;
