@@ -16,12 +16,16 @@ use trybuild::TestCases;
 
 const WRITTEN_WITH: &str = "1.100.";
 
+/// Its message quotes the standard library if that source is installed, so it is then left out.
+const QUOTES_STD: &str = "context_before_flatten_err.rs";
+
 #[test]
 fn invalid_code_gets_a_clear_compiler_error() {
     let cases = cases();
     assert!(cases.len() >= 5, "found only {cases:?}");
     if compiler().starts_with(WRITTEN_WITH) {
-        return check(&cases);
+        let is_comparable = |case: &PathBuf| !(case.ends_with(QUOTES_STD) && has_std_source());
+        return check(&Vec::from_iter(cases.into_iter().filter(is_comparable)));
     }
     // Writes the messages of this version beside copies of the cases, which are then ignored.
     if env::var_os("TRYBUILD").is_some_and(|mode| mode == "overwrite") {
@@ -86,10 +90,17 @@ fn copied(cases: &[PathBuf]) -> Vec<PathBuf> {
 
 /// The version of the compiler that the cases are given to, as `1.100.0`.
 fn compiler() -> String {
+    ask_rustc("--version").split_whitespace().nth(1).expect("expected a version").to_owned()
+}
+
+fn has_std_source() -> bool {
+    Path::new(ask_rustc("--print=sysroot").trim()).join("lib/rustlib/src/rust/library").exists()
+}
+
+fn ask_rustc(argument: &str) -> String {
     let rustc = env::var_os("RUSTC").unwrap_or_else(|| "rustc".into());
-    let output = Command::new(rustc).arg("--version").output().expect("rustc should run");
-    let told = String::from_utf8(output.stdout).expect("valid UTF-8");
-    told.split_whitespace().nth(1).expect("expected a version").to_owned()
+    let output = Command::new(rustc).arg(argument).output().expect("rustc should run");
+    String::from_utf8(output.stdout).expect("valid UTF-8")
 }
 
 /// The contents of the code spans in a line of Markdown, between single or double backticks.
