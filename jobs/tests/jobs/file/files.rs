@@ -200,13 +200,17 @@ fn a_store_and_both_kinds_of_lock_exclude_each_other() {
     let store = FileStore::open(folder.file()).unwrap();
     let file = fs::File::open(folder.file()).unwrap();
     assert!(matches!(file.try_lock(), Err(fs::TryLockError::WouldBlock)));
-    let database = redb::Database::open(folder.file());
-    assert!(matches!(database, Err(redb::DatabaseError::DatabaseAlreadyOpen)));
+    // On Windows, redb waits for a whole-file lock instead of failing.
+    if cfg!(not(windows)) {
+        let database = redb::Database::open(folder.file());
+        assert!(matches!(database, Err(redb::DatabaseError::DatabaseAlreadyOpen)));
+    }
     drop(store);
 
     file.try_lock().unwrap();
     assert!(is_in_use());
-    file.unlock().unwrap();
+    // Wine reports an error although it unlocks. The next line fails if the lock remains.
+    let _ = file.unlock();
 
     let _database = redb::Database::open(folder.file()).unwrap();
     assert!(is_in_use());
