@@ -1,5 +1,6 @@
 //! Checks the rules of ARCHITECTURE.md for the source tree: the order of imports, the length of files,
-//! the list of thread-locals, and exports by name. Also checks the map in tests/README.md.
+//! the list of thread-locals, and exports by name. Also checks the map in tests/README.md, and that
+//! unit tests run.
 
 #![allow(clippy::expect_used, reason = "a test may fail")]
 
@@ -254,6 +255,19 @@ fn exports_are_by_name() {
         })
         .collect();
     assert!(globbed.is_empty(), "\n{}", globbed.join("\n"));
+}
+
+#[test]
+fn no_manifest_turns_off_unit_tests_that_exist() {
+    let mut skipped = sources();
+    skipped.retain(|file| {
+        let mut manifests = file.ancestors().map(|folder| folder.join("Cargo.toml"));
+        let manifest = read(&manifests.find(|path| path.exists()).unwrap());
+        let mut tables = manifest.split("\n[");
+        tables.any(|table| table.starts_with("lib]") && table.contains("\ntest = false"))
+            && read(file).contains("#[cfg(test)]")
+    });
+    assert!(skipped.is_empty(), "`test = false` keeps these tests from running: {skipped:?}");
 }
 
 #[test]

@@ -332,3 +332,6 @@ impl Rows for FileRows<'_> {
         Ok(is_inside.then(|| (key.value().to_vec(), value.value().to_vec())))
     }
 }
+
+#[cfg(test)]
+mod tests;
