@@ -1,5 +1,6 @@
 //! Two threads that do nothing but call one shared component, beside one thread.
 
+use core::fmt::NumBuffer;
 use std::hint::black_box;
 use std::ops::Range;
 use std::sync::Arc;
@@ -78,9 +79,10 @@ pub(super) fn key(call: u64) -> u64 {
 }
 
 /// Shows what the machine allows: two virtual CPUs may share a core.
+/// It doesn't allocate, because two threads' small blocks can share a cache line.
 fn nothing_shared(host: &TokioHost) -> Benchmark {
     alone(host, async |call| {
-        black_box(black_box(call).to_string());
+        black_box(black_box(call).format_into(&mut NumBuffer::new()));
         Ok(())
     })
 }
