@@ -18,14 +18,27 @@ const HOUR: u64 = 60 * 60;
 #[derive(Clone, Default)]
 struct Steps(Arc<AtomicU64>);
 
+impl Steps {
+    /// Steps the server's clock too.
+    fn skip(&self, setup: &Setup<'_>, seconds: u64) {
+        let ahead = self.0.load(Ordering::Relaxed) + seconds;
+        set_clock_ahead(setup, ahead as i64);
+        self.0.store(ahead, Ordering::Relaxed);
+    }
+}
+
 impl Hooks for Steps {
     fn wall_clock(&self, rt: &impl Runtime) -> SystemTime {
         rt.wall_clock() + Duration::from_secs(self.0.load(Ordering::Relaxed))
     }
 }
 
+fn second(time: SystemTime) -> u32 {
+    time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() as u32
+}
+
 fn hour(time: SystemTime) -> u32 {
-    (time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs() / HOUR) as u32
+    second(time) / HOUR as u32
 }
 
 #[tokio::test]
@@ -37,11 +50,6 @@ async fn every_period_is_billed_once_and_in_order_despite_crashes_and_outages() 
         let queue = builder().build(&rt, setup.store.clone())?;
         queue.schedule("0 * * * *", "bill", hour).overlap(Overlap::Queue).start()
     };
-    let skip = |hours: u64| {
-        let ahead = rt.hooks.0.load(Ordering::Relaxed) + hours * HOUR;
-        set_clock_ahead(&setup, ahead as i64);
-        rt.hooks.0.store(ahead, Ordering::Relaxed);
-    };
 
     let first = start()?;
     until(&rt, "it has stored `done`", async || setup.rows("job_step") == 1).await;
@@ -50,7 +58,7 @@ async fn every_period_is_billed_once_and_in_order_despite_crashes_and_outages() 
 
     let (queue, mut billed) = (setup.queue(), Vec::new());
     for (outage, lifetime) in [(3, 0), (1, 5), (96, 20), (2, 50), (30, 150), (96, 400), (1, 10)] {
-        skip(outage);
+        rt.hooks.skip(&setup, outage * HOUR);
         let instances = [start()?, start()?];
         rt.sleep(ms(lifetime)).await;
         drop(instances);
@@ -67,5 +75,42 @@ async fn every_period_is_billed_once_and_in_order_despite_crashes_and_outages() 
     // A real hour may begin during the test.
     billed.retain(|hour| (first_hour..=last_hour).contains(hour));
     assert_eq!(billed, Vec::from_iter(first_hour..=last_hour));
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_schedule_catches_up_after_a_canary_has_gone() -> Result<()> {
+    const OUTAGE: u64 = 100;
+
+    let setup = Setup::new();
+    let rt = Hooked { rt: setup.rt.clone(), hooks: Steps::default() };
+    let start = |expression| {
+        let queue = builder().build(&rt, setup.store.clone())?;
+        queue.schedule(expression, "bill", second).overlap(Overlap::Queue).start()
+    };
+    let has_step = |name| {
+        setup.sql(&format!("select count(*) from mtaio.job_step where name = '{name}'")) == "1"
+    };
+
+    let first = start("* * * * * *")?;
+    until(&rt, "it has stored `done`", async || has_step("done")).await;
+    let first_second = second(rt.wall_clock()) + 1;
+
+    let canary = start("@yearly")?;
+    until(&rt, "the canary owns the registration", async || has_step("guest")).await;
+    drop((first, canary));
+
+    rt.hooks.skip(&setup, OUTAGE);
+    let _last = start("* * * * * *")?;
+    let last_second = second(rt.wall_clock());
+    let (queue, mut billed) = (setup.queue(), Vec::new());
+    until(&rt, "a second after the outage is billed", async || {
+        billed.extend(run_all(&queue).await.unwrap());
+        billed.last() > Some(&last_second)
+    })
+    .await;
+    billed.retain(|second| (first_second..=last_second).contains(second));
+    assert_eq!(billed, Vec::from_iter(first_second..=last_second));
     Ok(())
 }
