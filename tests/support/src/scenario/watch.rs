@@ -1,13 +1,14 @@
 use std::panic::resume_unwind;
 use std::sync::mpsc::{self, RecvTimeoutError};
-use std::thread;
 use std::time::Duration;
+use std::{env, thread};
 
 const LIMIT: Duration = Duration::from_secs(60);
 
-/// The time limit, which is ten times as long in the soak.
+/// The time limit, which is ten times as long in the soak and under an emulator.
 fn limit() -> Duration {
-    if super::is_soak() { LIMIT * 10 } else { LIMIT }
+    let is_emulated = env::var_os("MTAIO_EMULATOR").is_some();
+    if super::is_soak() || is_emulated { LIMIT * 10 } else { LIMIT }
 }
 
 /// Runs `body` on its own thread, and fails with `name` if it hangs.
