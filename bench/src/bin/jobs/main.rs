@@ -5,6 +5,7 @@
 #![allow(clippy::disallowed_methods, reason = "it measures by the real clock")]
 
 mod load;
+mod opening;
 mod peers;
 mod postgres;
 mod scale;
@@ -71,6 +72,7 @@ fn benchmarks(options: &Options) -> Vec<Benchmark<'_>> {
     for kind in Kind::ALL {
         add(format!("throughput, {kind}"), throughput::plain(options, kind).boxed_local());
     }
+    add("opening, file".into(), opening::file(options).boxed_local());
     for kind in [Kind::Redis, Kind::Postgres] {
         add(format!("groups, {kind}"), scale::groups(options, kind).boxed_local());
         add(format!("backlog, {kind}"), scale::backlog(options, kind).boxed_local());
