@@ -14,14 +14,11 @@ use crate::harness::{Benchmark, Outcome, Side, Target, TokioHost, repeated};
 
 pub(super) fn list<'a>(catalog: &mut Catalog<'a>, host: &'a TokioHost) {
     let rt = &host.adapter;
-    let fast = || rt.clone().with_fast_clock();
     catalog.add("rate limit check, default clock", || rate_check(rt, 3.5));
-    catalog.add("rate limit check, fast clock", move || rate_check(&fast(), 1.5));
     catalog.add("rate limit check by key, default clock", || keyed_rate_check(rt, 2.0));
-    catalog.add("rate limit check by key, fast clock", move || keyed_rate_check(&fast(), 1.2));
 }
 
-/// governor always reads the CPU's time-stamp counter, as the fast clock does.
+/// governor always reads the CPU's time-stamp counter.
 fn rate_check(rt: &Tokio, target: f64) -> Outcome<Benchmark> {
     let ours = RateLimiter::new(rt, Rate::per_second(MANY.get())?, u32::MAX)?;
     let ours = repeated(move || ours.try_acquire().is_ok());

@@ -13,32 +13,6 @@ use mtaio_test::{
 use mtaio_tokio::Tokio;
 use smol::Executor;
 
-mod fast_clock {
-    use super::*;
-
-    async fn stays_close<R: Runtime>(exact: R, fast: R) {
-        let mut last = fast.now();
-        let end = exact.now() + Duration::from_millis(300);
-        while exact.now() < end {
-            let (before, now, after) = (exact.now(), fast.now(), exact.now());
-            assert!(now >= last, "the clock read {now:?} after {last:?}");
-            last = now;
-            // Both clocks use the same epoch.
-            let slack = Duration::from_millis(20);
-            assert!(now + slack >= before && now <= after + slack, "{before:?} {now:?} {after:?}");
-            exact.sleep(Duration::from_millis(1)).await;
-        }
-    }
-
-    #[test]
-    fn it_stays_close_to_the_exact_clock() {
-        watched("it_stays_close_to_the_exact_clock", || {
-            TokioCurrentThread::run(|rt| stays_close(rt.clone(), rt.with_fast_clock()));
-            SmolOwn::run(|rt| stays_close(rt.clone(), rt.with_fast_clock()));
-        });
-    }
-}
-
 #[test]
 fn real_runtimes_share_one_epoch() {
     let (smol, tokio) = TokioMultiThread::run(|rt| async move { (Smol::global().now(), rt.now()) });

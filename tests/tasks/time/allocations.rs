@@ -30,11 +30,11 @@ fn static_and_erased<H: Host>() -> (u64, u64) {
 }
 
 #[test]
-fn a_static_timeout_allocates_nothing_and_an_erased_one_its_timer() {
+fn a_static_timeout_allocates_nothing_and_an_erased_one_its_timer_if_the_clock_can_pause() {
     assert_eq!(static_and_erased::<TokioCurrentThread>(), (0, 1), "on single-threaded tokio");
-    assert_eq!(static_and_erased::<TokioMultiThread>(), (0, 1), "on multi-threaded tokio");
-    assert_eq!(static_and_erased::<SmolGlobal>(), (0, 1), "on the global smol executor");
-    assert_eq!(static_and_erased::<SmolOwn>(), (0, 1), "on a dedicated smol executor");
+    assert_eq!(static_and_erased::<TokioMultiThread>(), (0, 0), "on multi-threaded tokio");
+    assert_eq!(static_and_erased::<SmolGlobal>(), (0, 0), "on the global smol executor");
+    assert_eq!(static_and_erased::<SmolOwn>(), (0, 0), "on a dedicated smol executor");
 }
 
 /// The counter works: it sees an allocation.
