@@ -21,6 +21,17 @@ pub(crate) fn recent<R: Runtime>(rt: &R) -> Instant {
     rt.now()
 }
 
+/// Returns a time between now and [`MAX_LAG`] from now. A timeout that counts from it never fires
+/// early.
+#[inline]
+pub(crate) fn start_time<R: Runtime>(rt: &R) -> Instant {
+    #[cfg(all(target_arch = "x86_64", not(miri)))]
+    if rt.system_timers().is_some() {
+        return recent(rt) + MAX_LAG;
+    }
+    rt.now()
+}
+
 /// Like [`recent`], but on the same side of `instant` as `now`.
 #[inline]
 pub(crate) fn recent_beside<R: Runtime>(rt: &R, instant: Instant) -> Instant {
