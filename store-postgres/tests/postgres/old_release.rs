@@ -24,7 +24,7 @@ use mtaio_tokio::Tokio;
 use crate::leftovers::Leftovers;
 use crate::process::Process;
 use crate::server::{Server, deadpool, listener};
-use crate::versions::version_sql;
+use crate::versions::{latest_version, version_sql};
 
 /// A time that even an overloaded machine does not need.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -32,8 +32,8 @@ const PATIENCE: Duration = Duration::from_secs(120);
 /// How many jobs show that a process is working.
 const JOBS: usize = 50;
 
-/// The schema before the deploy: the newest one that the last release runs on, and today's code doesn't.
-const OLD_SCHEMA: u32 = 8;
+/// The schema before the deploy, which the last release installs.
+const OLD_SCHEMA: u32 = 9;
 
 /// The first job id of each process.
 const FIRST_OLD_ID: u32 = 0;
@@ -57,15 +57,18 @@ async fn it_keeps_working_through_the_migration_and_restarts_after_it() -> Resul
     let mut old = Old::start(&rt, &server, FIRST_OLD_ID, "keep").await?;
     old.makes_progress().await;
     let (new, old_routines) = (New::connect(&rt, &server)?, server.sql(ROUTINES));
+    let is_outdated = OLD_SCHEMA < latest_version();
 
-    // Today's workers start too early. They have to wait for the migration, and then share the queue.
+    // Today's workers start before the migration. If the schema is outdated, they have to wait.
     let early_ids = FIRST_EARLY_ID..FIRST_EARLY_ID + JOBS as u32;
     let stop = CancellationToken::new();
     let upgrade = async {
-        let refused = new.push(FIRST_EARLY_ID).await.expect_err("the schema should be too old");
-        assert!(format!("{refused:#}").contains("call `migrate`"), "{refused:#}");
-        old.makes_progress().await;
-        assert_eq!((new.ran(), &server.sql(ROUTINES)), (0, &old_routines));
+        if is_outdated {
+            let refused = new.push(FIRST_EARLY_ID).await.expect_err("the schema should be too old");
+            assert!(format!("{refused:#}").contains("call `migrate`"), "{refused:#}");
+            old.makes_progress().await;
+            assert_eq!((new.ran(), &server.sql(ROUTINES)), (0, &old_routines));
+        }
 
         let leftovers = Leftovers::create(&server, Schema::default());
         migrate(&new, &mut old).await?;
@@ -81,7 +84,7 @@ async fn it_keeps_working_through_the_migration_and_restarts_after_it() -> Resul
     let (upgraded, worked) = join(upgrade.inspect(|_| stop.cancel()), new.work(&stop)).await;
     worked.and(upgraded)?;
     let (routines, lease_end) = (server.sql(ROUTINES), server.sql(LEASE_END));
-    assert_ne!(routines, old_routines, "the migration changed nothing");
+    assert_eq!(routines != old_routines, is_outdated, "only an outdated schema should change");
     old.commit_long_transactions();
 
     // Today's workers have stopped, so the old ones must run today's jobs.

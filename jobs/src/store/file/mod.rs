@@ -18,8 +18,8 @@
 //!
 //! # Compatibility with redb 2.6
 //!
-//! Users can roll back to the last release, which uses redb 2.6. Both versions have the same file
-//! format, but redb's defaults would prevent a rollback:
+//! Revisions before the last release use redb 2.6. Both versions have the same file format,
+//! but redb's defaults would prevent a rollback to them:
 //!
 //! | redb 2.6 | what we do |
 //! | --- | --- |

@@ -1,6 +1,6 @@
 //! A deploy, a rollback and a second deploy on each store, with jobs and a schedule in flight.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::process::Command;
 use std::sync::Arc;
 use std::thread::{self, JoinHandle};
@@ -75,7 +75,7 @@ fn deploy_and_roll_back(store: &str, handover: Handover) -> Result<()> {
     logs.push(finish(store)?);
 
     check_orders(&logs);
-    check_periods(&logs, handover);
+    check_periods(&logs);
     Ok(())
 }
 
@@ -112,23 +112,13 @@ fn check_orders(logs: &[Log]) {
     println!("{} orders, of which {handed_over} changed releases in a charge.", pushed.len());
 }
 
-fn check_periods(logs: &[Log], handover: Handover) {
+fn check_periods(logs: &[Log]) {
     let billed = sorted(logs, "billed ");
-    let due = |log: &Log| BTreeSet::from_iter(log.values("due ").map(number));
 
     for pair in billed.windows(2) {
         let (before, after) = (pair[0], pair[1]);
         assert_ne!(before, after, "a period was billed twice");
-
-        // After a restart or a stall, the last release pushes only the latest run.
-        let mut old = logs.iter().filter(|log| log.release == Release::Last).map(due);
-        let is_dropped_by_old = old.any(|due| due.contains(&after) && !due.contains(&(after - 1)));
-        // It doesn't record how far it has got either.
-        let is_upgrade = handover == Handover::Restart && due(&logs[1]).first() == Some(&after);
-        assert!(
-            after == before + 1 || is_dropped_by_old || is_upgrade,
-            "the periods between {before} and {after} were lost"
-        );
+        assert_eq!(after, before + 1, "the periods between {before} and {after} were lost");
     }
     println!("{} periods.", billed.len());
 }
