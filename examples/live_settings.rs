@@ -12,14 +12,14 @@ use std::{env, fs, io, process};
 
 use futures::future::{join, try_join_all};
 use mtaio::limit::RateLimiter;
-use mtaio::policy::{Always, Attempt, DynPolicy, Policy};
+use mtaio::policy::{Always, Attempt, Policy};
 use mtaio::settings::SettingsFile;
 use mtaio::{Runtime, RuntimeExt};
 
 #[derive(Clone)]
 struct PriceClient {
     file: SettingsFile,
-    policy: DynPolicy<io::Error>,
+    policy: Policy<io::Error>,
     limiter: RateLimiter,
 }
 
@@ -29,7 +29,7 @@ impl PriceClient {
         let settings = file.current();
         let policy = Policy::builder(rt).settings(settings.policy("prices")?, Always)?.build()?;
         let limiter = settings.rate_limit("prices")?.build(rt)?;
-        Ok(Self { file, policy: policy.into_dyn(), limiter })
+        Ok(Self { file, policy: policy, limiter })
     }
 
     /// Call this on SIGHUP. It does blocking I/O. For periodic checks, use `reload_every` instead.

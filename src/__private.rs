@@ -16,11 +16,11 @@ pub use crate::log::LogLimit;
 #[cfg(feature = "limit")]
 pub use crate::log::MaxWaitWarning;
 #[cfg(feature = "policy")]
-pub use crate::policy::context::FailureText;
+pub use crate::policy::context::{CallContext, FailureText};
+#[cfg(feature = "policy")]
+pub use crate::policy::holds::{Handover, Holds};
 #[cfg(feature = "policy")]
 pub use crate::policy::progress::excuse_attempt;
-#[cfg(feature = "policy")]
-pub use crate::policy::stream::{HandingOver, Handover, Holds};
 pub use crate::retryable::verdict::{Deferral, Reason, copy_error, provide_verdict};
 #[cfg(feature = "supervisor")]
 pub use crate::supervisor::cleanup::delay_shutdown;

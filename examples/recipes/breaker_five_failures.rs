@@ -3,10 +3,10 @@
 
 use std::time::Duration;
 
-use mtaio::policy::{CircuitBreaker, DynPolicy, Policy};
+use mtaio::policy::{CircuitBreaker, Policy};
 use mtaio_tokio::Tokio;
 
-fn policy(rt: &Tokio) -> anyhow::Result<DynPolicy<anyhow::Error>> {
+fn policy(rt: &Tokio) -> anyhow::Result<Policy<anyhow::Error>> {
     let breaker = CircuitBreaker::builder(rt)
         .window(5)
         .failure_rate(1.0)
@@ -17,7 +17,7 @@ fn policy(rt: &Tokio) -> anyhow::Result<DynPolicy<anyhow::Error>> {
         .breaker(&breaker)
         .timeout(Duration::from_secs(10)) // Makes a call that hangs a failure.
         .build()?;
-    Ok(policy.into_dyn())
+    Ok(policy)
 }
 
 #[tokio::main]

@@ -4,18 +4,18 @@
 use std::time::Duration;
 
 use mtaio::error::FlattenErr;
-use mtaio::policy::{DynPolicy, Policy, UnlessPermanent};
+use mtaio::policy::{Policy, UnlessPermanent};
 use mtaio_tokio::Tokio;
 
-fn supplier(rt: &Tokio) -> anyhow::Result<DynPolicy<anyhow::Error>> {
+fn supplier(rt: &Tokio) -> anyhow::Result<Policy<anyhow::Error>> {
     // Don't set `max_silence` if you drop calls routinely, such as a long poll in a `select!`. The
     // service would look as if it hung.
     let policy = Policy::standard(rt, UnlessPermanent).max_silence(Duration::from_secs(10))?;
-    Ok(policy.into_dyn())
+    Ok(policy)
 }
 
 /// A server drops this future when its client disconnects.
-async fn price(supplier: &DynPolicy<anyhow::Error>) -> anyhow::Result<u32> {
+async fn price(supplier: &Policy<anyhow::Error>) -> anyhow::Result<u32> {
     supplier.run(|_attempt| fetch_price()).await.flatten_err()
 }
 

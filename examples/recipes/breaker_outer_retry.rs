@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use mtaio::error::FlattenErr;
-use mtaio::policy::{Classify, DynPolicy, Policy, Retry, UnlessPermanent, Verdict};
+use mtaio::policy::{Classify, Policy, Retry, UnlessPermanent, Verdict};
 use mtaio_tokio::Tokio;
 
 fn verdict(error: &anyhow::Error) -> Verdict {
@@ -18,7 +18,7 @@ fn verdict(error: &anyhow::Error) -> Verdict {
     }
 }
 
-async fn deliver(rt: &Tokio, policy: &DynPolicy<anyhow::Error>, event: u64) -> anyhow::Result<()> {
+async fn deliver(rt: &Tokio, policy: &Policy<anyhow::Error>, event: u64) -> anyhow::Result<()> {
     let retry = Retry::builder()
         .unlimited_attempts()
         .classify(verdict)
@@ -36,7 +36,7 @@ async fn deliver(rt: &Tokio, policy: &DynPolicy<anyhow::Error>, event: u64) -> a
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let rt = Tokio::current()?;
-    let policy = Policy::standard(&rt, UnlessPermanent).into_dyn();
+    let policy = Policy::standard(&rt, UnlessPermanent);
     deliver(&rt, &policy, 7).await
 }
 

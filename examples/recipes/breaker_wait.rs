@@ -7,10 +7,10 @@
 use std::time::Duration;
 
 use mtaio::error::FlattenErr;
-use mtaio::policy::{CircuitBreaker, DynPolicy, Policy, Retry};
+use mtaio::policy::{CircuitBreaker, Policy, Retry};
 use mtaio_tokio::Tokio;
 
-fn patient(rt: &Tokio, breaker: &CircuitBreaker) -> anyhow::Result<DynPolicy<anyhow::Error>> {
+fn patient(rt: &Tokio, breaker: &CircuitBreaker) -> anyhow::Result<Policy<anyhow::Error>> {
     let retry = Retry::builder()
         .unlimited_attempts()
         .unless_permanent()
@@ -27,7 +27,7 @@ fn patient(rt: &Tokio, breaker: &CircuitBreaker) -> anyhow::Result<DynPolicy<any
         .breaker(breaker)
         .timeout(Duration::from_secs(10))
         .build()?;
-    Ok(policy.into_dyn())
+    Ok(policy)
 }
 
 #[tokio::main]

@@ -16,7 +16,7 @@
 use std::time::Duration;
 
 use http::StatusCode;
-use mtaio::policy::{DynPolicy, Policy, PolicyError, PolicySettings, UnlessPermanent};
+use mtaio::policy::{Policy, PolicyError, PolicySettings, UnlessPermanent};
 use mtaio::{ConfigError, Runtime};
 use mtaio_http::server::Rejection;
 
@@ -24,11 +24,11 @@ use mtaio_http::server::Rejection;
 fn database_policy(
     rt: &impl Runtime,
     limit: Duration,
-) -> Result<DynPolicy<anyhow::Error>, ConfigError> {
+) -> Result<Policy<anyhow::Error>, ConfigError> {
     let timeout = Some(limit.saturating_sub(Duration::from_millis(200)));
     let settings =
         PolicySettings { timeout, deadline: None, retry: None, ..PolicySettings::default() };
-    Ok(Policy::builder(rt).settings(&settings, UnlessPermanent)?.build()?.into_dyn())
+    Ok(Policy::builder(rt).settings(&settings, UnlessPermanent)?.build()?)
 }
 
 /// In a handler, write `policy.run(async |_| query().await).await.map_err(status)?`.

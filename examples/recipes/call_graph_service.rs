@@ -11,7 +11,7 @@ use std::time::Duration;
 use axum::{Router, body::Body, extract::State, routing::any};
 use bytes::Bytes;
 use http::{Request, Response, StatusCode, request::Parts};
-use mtaio::policy::{DynPolicy, Endpoints, Policy, PolicySettings, Retry, Verdict};
+use mtaio::policy::{Endpoints, Policy, PolicySettings, Retry, Verdict};
 use mtaio::{CancellationToken, Runtime, limit::ConcurrencyLimiter, supervisor::Supervisor};
 use mtaio_http::client::{BaseUrl, ClientError, Failure};
 use mtaio_http::{ClientLayer, ClientService, Convert, ReceiveDeadline, SendDeadline};
@@ -79,7 +79,7 @@ type Client = ClientService<SendDeadlineService<Http>>;
 #[derive(Clone)]
 struct Upstream {
     client: Client,
-    resend: DynPolicy<ClientError<reqwest::Error>>,
+    resend: Policy<ClientError<reqwest::Error>>,
 }
 
 impl Upstream {
@@ -111,7 +111,7 @@ impl Upstream {
             let is_refused = error.inner().is_some_and(reqwest::Error::is_connect);
             if is_refused && error.sent_once().is_some() { Verdict::Again } else { Verdict::Stop }
         });
-        Ok(Self { client, resend: Policy::builder(rt).retry(resend.build()?).build()?.into_dyn() })
+        Ok(Self { client, resend: Policy::builder(rt).retry(resend.build()?).build()? })
     }
 
     async fn call(&self, request: Request<Bytes>) -> Result<Response<reqwest::Body>, StatusCode> {

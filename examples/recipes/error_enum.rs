@@ -4,7 +4,7 @@
 
 use mtaio::TtlCache;
 use mtaio::error::{FlattenErr, find_cause, is_rejected, is_timed_out};
-use mtaio::policy::{DynPolicy, Policy, give_up_if};
+use mtaio::policy::{Policy, give_up_if};
 use mtaio_tokio::Tokio;
 
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
@@ -28,14 +28,14 @@ impl<E: Into<mtaio::Error>> From<E> for AppError {
     }
 }
 
-fn policy(rt: &Tokio) -> DynPolicy<AppError> {
+fn policy(rt: &Tokio) -> Policy<AppError> {
     let classify = give_up_if(|error: &AppError| *error == AppError::NotFound);
-    Policy::standard(rt, classify).into_dyn()
+    Policy::standard(rt, classify)
 }
 
 async fn price(
     cache: &TtlCache<u64, u32>,
-    policy: &DynPolicy<AppError>,
+    policy: &Policy<AppError>,
     id: u64,
 ) -> Result<u32, AppError> {
     let load = async || policy.run(|_attempt| query(id)).await.flatten_err();

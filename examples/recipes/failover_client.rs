@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use mtaio::error::FlattenErr;
-use mtaio::policy::{DynPolicy, Endpoints, Policy, Retry};
+use mtaio::policy::{Endpoints, Policy, Retry};
 use mtaio_tokio::Tokio;
 
 struct Client {
     regions: Endpoints<&'static str>,
-    policy: DynPolicy<anyhow::Error>,
+    policy: Policy<anyhow::Error>,
 }
 
 impl Client {
@@ -19,7 +19,7 @@ impl Client {
         let retry = Retry::builder().max_attempts(3).unless_permanent().build()?;
         // If your callers wait 2 s, this leaves half of that for the next region.
         let policy = Policy::builder(rt).retry(retry).timeout(Duration::from_secs(1)).build()?;
-        Ok(Self { regions, policy: policy.into_dyn() })
+        Ok(Self { regions, policy: policy })
     }
 
     async fn price(&self) -> anyhow::Result<u32> {

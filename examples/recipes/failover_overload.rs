@@ -17,11 +17,11 @@ use std::time::Duration;
 
 use mtaio::Runtime;
 use mtaio::limit::{Adaptation, AdaptiveConcurrency};
-use mtaio::policy::{DynPolicy, Endpoints, Policy, Retry};
+use mtaio::policy::{Endpoints, Policy, Retry};
 
 struct Client {
     regions: Endpoints<&'static str>,
-    policy: DynPolicy<anyhow::Error>,
+    policy: Policy<anyhow::Error>,
 }
 
 fn client(rt: &impl Runtime) -> anyhow::Result<Client> {
@@ -36,5 +36,5 @@ fn client(rt: &impl Runtime) -> anyhow::Result<Client> {
         .timeout(Duration::from_secs(1)) // Timeouts lower the region's limit.
         .build(rt)?;
     let retry = Retry::builder().unless_permanent().build()?;
-    Ok(Client { regions, policy: Policy::builder(rt).retry(retry).build()?.into_dyn() })
+    Ok(Client { regions, policy: Policy::builder(rt).retry(retry).build()? })
 }

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mtaio::error::find_cause;
-use mtaio::policy::{DynPolicy, Policy, Retry, Verdict};
+use mtaio::policy::{Policy, Retry, Verdict};
 use mtaio::{ConfigError, Runtime, with_causes};
 use mtaio_http::client::{ClientError, Streaming};
 use mtaio_http::{ClientLayer, ClientService};
@@ -62,7 +62,7 @@ fn verdict(status: &Status) -> Verdict {
 }
 
 /// Make each call with `retries.run(async |_| stock.clone().reserve(order.clone()).await)`.
-fn retries(rt: &impl Runtime) -> Result<DynPolicy<Status>, ConfigError> {
+fn retries(rt: &impl Runtime) -> Result<Policy<Status>, ConfigError> {
     let retry = Retry::builder().max_attempts(3).classify(verdict).build()?;
-    Ok(Policy::builder(rt).retry(retry).build()?.into_dyn())
+    Ok(Policy::builder(rt).retry(retry).build()?)
 }

@@ -4,7 +4,7 @@
 use std::io;
 use std::time::Duration;
 
-use mtaio::policy::{DynPolicy, Policy, PolicyError, Retry};
+use mtaio::policy::{Policy, PolicyError, Retry};
 use mtaio::time::Deadline;
 use mtaio::{ConfigError, DynRuntime, Runtime};
 
@@ -30,7 +30,7 @@ impl From<PolicyError<io::Error>> for WeatherError {
 
 pub struct Weather {
     rt: DynRuntime,
-    requests: DynPolicy<io::Error>,
+    requests: Policy<io::Error>,
 }
 
 impl Weather {
@@ -41,7 +41,7 @@ impl Weather {
             .build()?;
         Ok(Self {
             rt: DynRuntime::new(rt),
-            requests: Policy::builder(rt).retry(retry).build()?.into_dyn(),
+            requests: Policy::builder(rt).retry(retry).build()?,
         })
     }
 

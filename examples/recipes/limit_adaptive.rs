@@ -6,12 +6,12 @@
 use std::time::Duration;
 
 use mtaio::limit::{Adaptation, AdaptiveConcurrency, Outcome};
-use mtaio::policy::{DynPolicy, Limit, Policy};
+use mtaio::policy::{Limit, Policy};
 use mtaio::{ConfigError, Runtime};
 
 struct Status(u16);
 
-fn calls(rt: &impl Runtime) -> Result<DynPolicy<Status>, ConfigError> {
+fn calls(rt: &impl Runtime) -> Result<Policy<Status>, ConfigError> {
     let capacity = AdaptiveConcurrency::new(rt, Adaptation::new())?;
     let limit = Limit::new(&capacity).learning(|error: &Status| match error.0 {
         429 | 503 => Outcome::Overload,
@@ -21,5 +21,5 @@ fn calls(rt: &impl Runtime) -> Result<DynPolicy<Status>, ConfigError> {
         .deadline(Duration::from_secs(5))
         .limit(limit)
         .timeout(Duration::from_secs(2));
-    Ok(policy.build()?.into_dyn())
+    Ok(policy.build()?)
 }

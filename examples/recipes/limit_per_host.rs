@@ -12,10 +12,10 @@
 
 use std::{io, time::Duration};
 
-use mtaio::policy::{CircuitBreaker, DynPolicy, Policy};
+use mtaio::policy::{CircuitBreaker, Policy};
 use mtaio::{ConfigError, Runtime, keyed::PerKey, limit::ConcurrencyLimiter};
 
-type Hosts = PerKey<String, DynPolicy<io::Error>>;
+type Hosts = PerKey<String, Policy<io::Error>>;
 
 fn hosts(rt: &impl Runtime) -> Result<Hosts, ConfigError> {
     // If callers give up after 2 s, a long wait would start calls too late to finish.
@@ -29,7 +29,7 @@ fn hosts(rt: &impl Runtime) -> Result<Hosts, ConfigError> {
             .breaker(&CircuitBreaker::builder(rt).max_silence(Duration::from_secs(5)).build()?)
             .concurrency_limit(&overall)
             .timeout(Duration::from_secs(5));
-        Ok(policy.build()?.into_dyn())
+        Ok(policy.build()?)
     })
 }
 

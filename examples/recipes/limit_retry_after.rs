@@ -8,10 +8,10 @@
 use std::time::Duration;
 
 use mtaio::limit::{Rate, RateLimiter};
-use mtaio::policy::{DynPolicy, Policy, Retry};
+use mtaio::policy::{Policy, Retry};
 use mtaio::{ConfigError, RetryAfter, Runtime};
 
-fn calls(rt: &impl Runtime) -> Result<DynPolicy<RetryAfter>, ConfigError> {
+fn calls(rt: &impl Runtime) -> Result<Policy<RetryAfter>, ConfigError> {
     let rate =
         RateLimiter::new(rt, Rate::per_second(10)?, 10)?.max_wait(Duration::from_secs(20))?;
     let policy = Policy::builder(rt)
@@ -21,5 +21,5 @@ fn calls(rt: &impl Runtime) -> Result<DynPolicy<RetryAfter>, ConfigError> {
         // The longest pause, well below `max_wait`.
         .pause_on_retry_after(&rate, Duration::from_secs(10))
         .timeout(Duration::from_secs(5));
-    Ok(policy.build()?.into_dyn())
+    Ok(policy.build()?)
 }

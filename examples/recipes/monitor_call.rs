@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use mtaio::error::FlattenErr;
 use mtaio::monitor::{Counter, Histogram, Labelled, Proc, Registry};
-use mtaio::policy::{DynPolicy, Policy, PolicySettings, UnlessPermanent};
+use mtaio::policy::{Policy, PolicySettings, UnlessPermanent};
 use mtaio::{Instant, Runtime};
 use mtaio_tokio::Tokio;
 
 struct Shop {
     rt: Tokio,
-    supplier: DynPolicy<anyhow::Error>,
+    supplier: Policy<anyhow::Error>,
     replies: Labelled<Counter, 1>,
     latency: Histogram,
 }
@@ -27,7 +27,7 @@ impl Shop {
 
         let replies = registry.counters("http_replies_total", "HTTP replies.", ["status"])?;
         let latency = registry.histogram("http_reply_seconds", "Latency of a reply.")?;
-        Ok(Self { rt: rt.clone(), supplier: supplier.into_dyn(), replies, latency })
+        Ok(Self { rt: rt.clone(), supplier: supplier, replies, latency })
     }
 
     async fn price(&self) -> anyhow::Result<u32> {

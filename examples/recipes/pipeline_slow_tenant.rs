@@ -15,7 +15,7 @@ use futures::{Stream, stream};
 use mtaio::error::{FlattenErr, find_cause};
 use mtaio::keyed::PerKey;
 use mtaio::pipeline::{Batch, pipeline};
-use mtaio::policy::{CircuitBreaker, DynPolicy, Policy, Retry};
+use mtaio::policy::{CircuitBreaker, Policy, Retry};
 use mtaio::{GiveUp, RetryAfter, Runtime};
 use mtaio_tokio::Tokio;
 
@@ -26,7 +26,7 @@ struct Line {
 }
 
 async fn ship(rt: &impl Runtime, lines: impl Stream<Item = Line> + Send) -> anyhow::Result<u64> {
-    let policies: PerKey<u64, DynPolicy<anyhow::Error>> = PerKey::builder(rt).build(|rt, _| {
+    let policies: PerKey<u64, Policy<anyhow::Error>> = PerKey::builder(rt).build(|rt, _| {
         let breaker = CircuitBreaker::builder(rt)
             .window(3)
             .failure_rate(1.0)
@@ -35,7 +35,7 @@ async fn ship(rt: &impl Runtime, lines: impl Stream<Item = Line> + Send) -> anyh
         let policy = Policy::builder(rt)
             .retry(Retry::constant(Duration::from_secs(2)).give_up_if(is_rejection).build()?)
             .breaker(&breaker.build()?);
-        Ok(policy.timeout(Duration::from_secs(5)).build()?.into_dyn())
+        Ok(policy.timeout(Duration::from_secs(5)).build()?)
     })?;
     let write = async move |lines: Vec<Line>| {
         policies.get(&lines[0].tenant)?.run(|_attempt| post(&lines)).await.flatten_err()

@@ -3,18 +3,18 @@
 
 use std::io::{self, ErrorKind};
 
-use mtaio::policy::{DynPolicy, Policy, give_up_if};
+use mtaio::policy::{Policy, give_up_if};
 use mtaio_tokio::Tokio;
 
 fn is_missing(error: &io::Error) -> bool {
     error.kind() == ErrorKind::NotFound
 }
 
-fn policy(rt: &Tokio) -> DynPolicy<io::Error> {
-    Policy::standard(rt, give_up_if(is_missing)).into_dyn()
+fn policy(rt: &Tokio) -> Policy<io::Error> {
+    Policy::standard(rt, give_up_if(is_missing))
 }
 
-async fn load(policy: &DynPolicy<io::Error>, name: &str) -> anyhow::Result<Option<String>> {
+async fn load(policy: &Policy<io::Error>, name: &str) -> anyhow::Result<Option<String>> {
     match policy.run(|_attempt| download(name)).await {
         Ok(text) => Ok(Some(text)),
         Err(error) if error.failed().is_some_and(is_missing) => Ok(None),

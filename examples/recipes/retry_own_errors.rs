@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use mtaio::Retryable;
-use mtaio::policy::{DynPolicy, OnlyRetryable, Policy};
+use mtaio::policy::{OnlyRetryable, Policy};
 use mtaio_tokio::Tokio;
 
 #[derive(Debug, thiserror::Error)]
@@ -36,8 +36,8 @@ impl Retryable for ApiError {
     }
 }
 
-fn policy(rt: &Tokio) -> DynPolicy<ApiError> {
-    Policy::standard(rt, OnlyRetryable).into_dyn()
+fn policy(rt: &Tokio) -> Policy<ApiError> {
+    Policy::standard(rt, OnlyRetryable)
 }
 
 #[tokio::main]

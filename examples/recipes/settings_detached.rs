@@ -7,16 +7,15 @@
 use std::{env, fs, io, path::PathBuf, process, sync::Arc, time::Duration};
 
 use mtaio::error::FlattenErr;
-use mtaio::policy::{DynPolicy, Policy, UnlessPermanent};
+use mtaio::policy::{Policy, UnlessPermanent};
 use mtaio::settings::SettingsFile;
 use mtaio_tokio::Tokio;
 
-fn prices(rt: &Tokio, path: PathBuf) -> anyhow::Result<DynPolicy<anyhow::Error>> {
+fn prices(rt: &Tokio, path: PathBuf) -> anyhow::Result<Policy<anyhow::Error>> {
     let file = SettingsFile::open(path, |text| serde_json::from_str(text))?; // Or TOML, YAML, ..
     let prices = Policy::builder(rt)
         .settings(file.current().policy("prices")?, UnlessPermanent)?
-        .build()?
-        .into_dyn();
+        .build()?;
 
     let period = Duration::from_secs(5);
     file.reload_every(rt, period, &[("prices", Arc::new(prices.clone()))], |error| {

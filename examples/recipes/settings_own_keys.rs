@@ -7,7 +7,7 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
-use mtaio::policy::{DynPolicy, Endpoints, Policy, UnlessPermanent};
+use mtaio::policy::{Endpoints, Policy, UnlessPermanent};
 use mtaio::settings::{Change, Reload, ServiceSettings, SettingsFile, WithRest};
 use mtaio::{ConfigError, Runtime, error::FlattenErr, observable::Observable};
 
@@ -18,7 +18,7 @@ struct Own {
 }
 
 struct Client {
-    policy: DynPolicy<anyhow::Error>,
+    policy: Policy<anyhow::Error>,
     servers: Endpoints<String>,
     parsed: Observable<Vec<String>>,
 }
@@ -58,7 +58,7 @@ fn client(rt: &impl Runtime, path: &Path) -> anyhow::Result<Arc<Client>> {
 
     let policy = Policy::builder(rt).settings(file.current().policy("prices")?, UnlessPermanent)?;
     let servers = Endpoints::in_order(own.current().servers.clone()).build(rt)?;
-    let client = Arc::new(Client { policy: policy.build()?.into_dyn(), servers, parsed });
+    let client = Arc::new(Client { policy: policy.build()?, servers, parsed });
 
     let period = Duration::from_secs(5);
     file.reload_every(rt, period, &[("prices", client.clone())], |error| eprintln!("{error}"))?

@@ -5,12 +5,12 @@
 // It also needs mtaio's `serde` feature and the `serde_json` crate.
 
 use mtaio::keyed::PerKey;
-use mtaio::policy::{DynPolicy, Policy, PolicySettings, UnlessPermanent};
+use mtaio::policy::{Policy, PolicySettings, UnlessPermanent};
 use mtaio::settings::{ServiceSettings, SettingsFile};
 use mtaio::{ConfigError, Runtime};
 
 /// Call it with `tenants.get("ada")?.run(..)`.
-type Tenants = PerKey<String, DynPolicy<anyhow::Error>>;
+type Tenants = PerKey<String, Policy<anyhow::Error>>;
 
 /// Pass it to `SettingsFile::open`.
 fn parse(text: &str) -> anyhow::Result<ServiceSettings> {
@@ -31,8 +31,7 @@ fn tenants(rt: &impl Runtime, file: SettingsFile) -> Result<Tenants, ConfigError
     PerKey::builder(rt).build(move |rt, tenant| {
         Ok(Policy::builder(rt)
             .settings(&section(&file.current(), tenant)?, UnlessPermanent)?
-            .build()?
-            .into_dyn())
+            .build()?)
     })
 }
 

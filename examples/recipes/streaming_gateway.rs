@@ -31,7 +31,7 @@ use mtaio::error::FlattenErr;
 use mtaio::keyed::PerKey;
 use mtaio::limit::{ConcurrencyLimiter, OwnedPermit, Reservation, Window, WindowLimiter};
 use mtaio::monitor::Registry;
-use mtaio::policy::{DynPolicy, Endpoints, Policy, PolicyStream, Retry};
+use mtaio::policy::{Endpoints, Policy, PolicyStream, Retry};
 use mtaio::{DynRuntime, Retryable, Runtime, RuntimeExt, time::timeout};
 use mtaio_http::server::{MetricsLayer, Rejection};
 
@@ -46,7 +46,7 @@ const MAX_REPLY_TIME: Duration = Duration::from_secs(150);
 struct App {
     rt: DynRuntime,
     providers: Endpoints<String>,
-    policy: DynPolicy<anyhow::Error>,
+    policy: Policy<anyhow::Error>,
     streams: ConcurrencyLimiter,
     shares: PerKey<String, ConcurrencyLimiter>, // Each tenant's share of the streams.
     turns: PerKey<String, ConcurrencyLimiter>,  // Each tenant's place in the queue for a stream.
@@ -71,7 +71,7 @@ fn router(rt: &impl Runtime, registry: &Registry, hosts: Vec<String>) -> anyhow:
     let metrics = MetricsLayer::new(&rt, registry, |_| "/chat")?.cover_bodies(registry)?;
     let app = App {
         providers,
-        policy: policy.into_dyn(),
+        policy: policy,
         streams: limiter(&rt, MAX_STREAMS)?,
         shares: PerKey::builder(&rt).build(move |rt, _| limiter(rt, MAX_STREAMS / 2))?,
         turns: PerKey::builder(&rt).build(move |rt, _| limiter(rt, 1))?,

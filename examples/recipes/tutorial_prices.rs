@@ -10,7 +10,7 @@ use axum::extract::{Path, State};
 use axum::{Router, http::StatusCode, routing::get};
 use mtaio::callback::Callback;
 use mtaio::error::{FlattenErr, is_rejected, is_timed_out};
-use mtaio::policy::{DynPolicy, LogErrors, Policy, PolicySettings, UnlessPermanent};
+use mtaio::policy::{LogErrors, Policy, PolicySettings, UnlessPermanent};
 use mtaio::{GiveUp, Runtime, TtlCache};
 use reqwest::Client;
 
@@ -19,7 +19,7 @@ const HOUR: Duration = Duration::from_secs(3_600);
 
 struct Prices {
     cache: Arc<TtlCache<String, Option<u32>>>,
-    policy: DynPolicy<anyhow::Error>,
+    policy: Policy<anyhow::Error>,
 }
 
 impl Prices {
@@ -34,7 +34,7 @@ impl Prices {
             .error_ttl(15 * SECOND) // Keeps one broken item from opening the breaker for all.
             .build(rt)?;
 
-        let policy = Policy::standard(rt, LogErrors(UnlessPermanent)).named("supplier")?.into_dyn();
+        let policy = Policy::standard(rt, LogErrors(UnlessPermanent)).named("supplier")?;
         policy.apply(&PolicySettings { timeout: Some(SECOND), ..Default::default() })?;
         Ok(Self { cache: Arc::new(cache), policy })
     }

@@ -1,32 +1,37 @@
 //! The state that some calls share with the stages of their policy.
-//!
-//! Stages ask [`Next`](super::Next) for it. For an ordinary call it is empty at compile time, so it costs nothing.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use super::cost::CallCost;
+use super::holds::Handover;
 use crate::log;
+use crate::macros::debug_shows;
 use crate::sync::lock;
 
-/// The cost, the route and the failure text of a call, if it has them.
-#[derive(Clone, Default)]
-#[allow(unnameable_types, reason = "internal: only hidden methods use it")]
-pub struct CallContext {
-    pub(super) cost: Option<CallCost>,
-    pub(super) route: Option<Arc<dyn Reroute>>,
-    pub(super) failure_text: Option<FailureText>,
+/// The route, the handover and the failure text of a call, if it has them.
+#[derive(Clone, Copy)]
+#[doc(hidden)]
+pub struct CallContext<'a> {
+    pub(super) route: Option<&'a dyn Reroute>,
+    /// Where a successful attempt leaves its permits, if the call goes on as a stream.
+    pub(super) handover: Option<&'a Handover>,
+    pub(super) failure_text: Option<&'a FailureText>,
 }
 
-impl CallContext {
-    /// Returns whether the call chooses among endpoints.
-    #[inline(always)]
-    pub(super) fn has_route(self) -> bool {
-        // Destructuring lets the compiler remove the drop of a context that is always empty.
-        let Self { route, .. } = self;
-        route.is_some()
+impl<'a> CallContext<'a> {
+    /// The context of an ordinary call.
+    pub(super) const NONE: &'static CallContext<'static> = &CallContext::new(None, None);
+
+    /// Returns the context of a call without endpoints.
+    pub const fn new(
+        handover: Option<&'a Handover>,
+        failure_text: Option<&'a FailureText>,
+    ) -> Self {
+        Self { route: None, handover, failure_text }
     }
 }
+
+debug_shows! { [] CallContext['_] {} }
 
 /// The text that a retry logs for a call's latest failure, if its error has no room for its cause.
 #[derive(Clone, Debug)]

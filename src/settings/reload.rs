@@ -9,9 +9,9 @@ use crate::limit::{
     ConcurrencyLimiter, ConcurrencySettings, KeyedRateLimiter, RateLimiter, RateSettings,
     ResourceLimiter, ResourceSettings, WindowLimiter,
 };
+use crate::policy::Policy;
 #[cfg(feature = "tower")]
 use crate::policy::tower::PolicyLayer;
-use crate::policy::{Policy, Stageable};
 
 /// A component whose settings can change while it is in use: policies, limiters and caches.
 ///
@@ -73,7 +73,7 @@ macro_rules! reload {
 }
 
 reload! {
-    [S: Stageable] Policy<S>: policy, Self::check;
+    [E] Policy<E>: policy, Self::check;
     [] RateLimiter: rate_limit, |_, new: &RateSettings| new.validate();
     [K: Hash + Eq] KeyedRateLimiter<K>: rate_limit, |_, new: &RateSettings| new.validate();
     [] WindowLimiter: window_limit, Self::check;
@@ -89,8 +89,15 @@ reload! {
 }
 
 #[cfg(feature = "tower")]
-reload! {
-    [S: Stageable, P] PolicyLayer<S, P>: policy, Self::check;
+impl<E, P, const ONCE: bool> Reload for PolicyLayer<E, P, ONCE> {
+    fn prepare<'a>(
+        &'a self,
+        old: &ServiceSettings,
+        new: &'a ServiceSettings,
+        name: &str,
+    ) -> Result<Change<'a>, ConfigError> {
+        self.policy.prepare(old, new, name)
+    }
 }
 
 /// Returns a component's `own` settings after the edit from `old` to `new`. A policy that wasn't

@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use mtaio::monitor::{Page, PolicyCounts, Registry};
-use mtaio::policy::{DynPolicy, Policy, PolicySettings, UnlessPermanent};
+use mtaio::policy::{Policy, PolicySettings, UnlessPermanent};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 
@@ -57,7 +57,7 @@ async fn every_handle_counts<R: Runtime>(rt: R) {
     let builder = Policy::builder(&rt).listener(own.clone());
     let built = builder.settings(&PolicySettings::default(), UnlessPermanent).unwrap().build();
     let earlier = built.unwrap();
-    let erased: DynPolicy<anyhow::Error> = earlier.clone().into_dyn();
+    let erased: Policy<anyhow::Error> = earlier.clone();
     registry.watch_policy("supplier", &erased).unwrap();
 
     earlier.run(|_| async { anyhow::Ok(()) }).await.unwrap();

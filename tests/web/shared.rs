@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 use std::time::Duration;
 
 use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter};
-use mtaio::policy::{Attempt, DynPolicy, Policy, Retry};
+use mtaio::policy::{Attempt, Policy, Retry};
 use mtaio::{ConfigError, TtlCache};
 use mtaio_runtime::RuntimeExt;
 use mtaio_web::Web;
@@ -19,7 +19,7 @@ static SHARED: LazyLock<Result<Shared, ConfigError>> = LazyLock::new(Shared::new
 
 struct Shared {
     cache: TtlCache<u32, u32>,
-    policy: DynPolicy<io::Error>,
+    policy: Policy<io::Error>,
     slots: ConcurrencyLimiter,
     quota: RateLimiter,
 }
@@ -29,7 +29,7 @@ impl Shared {
         let retry = Retry::builder().max_attempts(3).any_error().build()?;
         Ok(Self {
             cache: TtlCache::new(&Web, 10)?,
-            policy: Policy::builder(&Web).retry(retry).timeout(TIMEOUT).build()?.into_dyn(),
+            policy: Policy::builder(&Web).retry(retry).timeout(TIMEOUT).build()?,
             slots: ConcurrencyLimiter::new(&Web, 2)?.max_waiting(0),
             quota: RateLimiter::new(&Web, Rate::per_day(1)?, 3)?,
         })

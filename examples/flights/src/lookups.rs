@@ -7,7 +7,7 @@ use std::time::Duration;
 use mtaio::cache::LoadError;
 use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter};
 use mtaio::monitor::{PolicyCounts, Registry};
-use mtaio::policy::{CircuitBreaker, DynPolicy, Policy, PolicyError, Retry};
+use mtaio::policy::{CircuitBreaker, Policy, PolicyError, Retry};
 use mtaio::{ConfigError, Retryable, Runtime, RuntimeExt, TtlCache};
 
 use super::faults::{Fault, Faults};
@@ -38,7 +38,7 @@ pub type LookupError = LoadError<PolicyError<Fault>>;
 /// A client of the service. It also caches "not found" results.
 pub struct Lookups<R> {
     service: Arc<Service<R>>,
-    policy: DynPolicy<Fault>,
+    policy: Policy<Fault>,
     counts: PolicyCounts,
     breaker: CircuitBreaker,
     rate: RateLimiter,
@@ -82,7 +82,7 @@ impl<R: Runtime> Lookups<R> {
         let service = Arc::new(Service { rt: rt.clone(), tables, faults });
         Ok(Self {
             service,
-            policy: policy.into_dyn(),
+            policy: policy,
             counts,
             breaker,
             rate,

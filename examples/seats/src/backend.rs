@@ -5,7 +5,7 @@ use mtaio::cache::{CacheStats, Invalidate, LoadError};
 use mtaio::event::Event;
 use mtaio::limit::ConcurrencyLimiter;
 use mtaio::monitor::{PolicyCounts, Registry};
-use mtaio::policy::{CircuitBreaker, DynPolicy, Policy, PolicyError, Retry};
+use mtaio::policy::{CircuitBreaker, Policy, PolicyError, Retry};
 use mtaio::{ConfigError, EventEmitter, Runtime, TtlCache};
 
 use crate::store::{Fault, Store};
@@ -34,7 +34,7 @@ pub type BackendError = LoadError<PolicyError<Fault>>;
 pub struct Backend {
     store: Store,
     cache: Arc<TtlCache<String, Option<u32>>>,
-    policy: DynPolicy<Fault>,
+    policy: Policy<Fault>,
     calls: ConcurrencyLimiter,
     breaker: CircuitBreaker,
     counts: PolicyCounts,
@@ -92,7 +92,7 @@ impl Backend {
             .timeout(Duration::from_millis(100))
             .build()?
             .named("store")?;
-        let (store, policy, emitter) = (store.clone(), policy.into_dyn(), emitter.clone());
+        let (store, policy, emitter) = (store.clone(), policy, emitter.clone());
         Ok(Self { store, cache, policy, calls, breaker, counts, emitter })
     }
 

@@ -6,9 +6,10 @@ use std::sync::{Arc, Weak};
 use super::Endpoints;
 use super::attempt::Attempts;
 use super::route::Route;
+use crate::policy::attempt::Attempt;
+use crate::policy::context::CallContext;
 use crate::policy::error::PolicyError;
 use crate::policy::policy::Policy;
-use crate::policy::stage::{Attempt, Stage};
 
 pub(super) struct Unsent {
     is_unsent: Box<dyn Fn() -> bool + Send + Sync>,
@@ -60,22 +61,27 @@ impl<V: Send + Sync + 'static> Endpoints<V> {
         clippy::manual_async_fn,
         reason = "callers can't prove that an async function is `Send`"
     )]
-    pub fn run_until_sent<S, F, C, T, E>(
+    pub fn run_until_sent<F, C, T, E>(
         &self,
-        policy: &Policy<S>,
+        policy: &Policy<E>,
+        context: &CallContext<'_>,
         first: Attempt,
         is_unsent: Box<dyn Fn() -> bool + Send + Sync>,
         f: F,
     ) -> impl Future<Output = Result<T, PolicyError<E>>> + Send
     where
-        S: Stage<T, E>,
+        E: Send,
         F: FnOnce(Arc<V>, Untried<V>) -> C + Clone + Send,
         C: Future<Output = Result<T, E>> + Send,
     {
         async move {
-            let stage = &policy.stage;
-            let (list, is_stream) = (Arc::clone(&self.0), stage.handover().is_some());
-            let mut route = Route::new(list, stage.call_context().cost, is_stream, first.is_only());
+            let handover = context.handover;
+            let mut route = Route::new(
+                Arc::clone(&self.0),
+                policy.cost.clone(),
+                handover.is_some(),
+                first.is_only(),
+            );
             route.unsent = Some(Unsent { is_unsent, has_retry: AtomicBool::new(false) });
             let route = Arc::new(route);
             let is_unsent = |_: &E| route.unsent.as_ref().is_some_and(Unsent::is_unsent);
@@ -85,8 +91,9 @@ impl<V: Send + Sync + 'static> Endpoints<V> {
                 f(value, Box::new(move || untried(&route)))
             };
 
-            let attempts = Attempts { route: &route, stage, is_unsent: &is_unsent, f };
-            let result = stage.call(first, attempts).await;
+            let context = CallContext { route: Some(&*route), ..*context };
+            let attempts = Attempts { route: &route, policy, handover, is_unsent: &is_unsent, f };
+            let result = policy.start(&context, first, |attempt| attempts.call(attempt)).await;
             route.finish(result.as_ref().err().and_then(PolicyError::elapsed));
             result
         }

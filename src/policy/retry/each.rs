@@ -11,6 +11,7 @@ use mtaio_runtime::{DynRuntime, Runtime};
 use super::Retry;
 use super::attempts::{Attempts, Names};
 use super::classify::{Classify, Verdict};
+use crate::policy::attempt::Attempt;
 use crate::policy::error::GaveUp;
 use crate::policy::listener::Listener;
 use crate::time::Pause;
@@ -45,7 +46,7 @@ impl<C, L: Listener> RetryEach<C, L> {
     }
 
     pub(crate) fn begin<'a>(&'a self, rt: &'a DynRuntime) -> BatchAttempts<'a, C, L> {
-        let attempts = Attempts::begin(&self.retry, false);
+        let attempts = Attempts::begin(&self.retry, Attempt::FIRST);
         BatchAttempts { each: self, rt, attempts, verdicts: Verdicts::default() }
     }
 }

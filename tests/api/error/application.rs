@@ -12,7 +12,7 @@ use axum::http::{Request, StatusCode};
 use axum::routing::get;
 use mtaio::error::FlattenErr;
 use mtaio::pipeline::{BoxOpened, pipeline};
-use mtaio::policy::{DynPolicy, Policy, Retry};
+use mtaio::policy::{Policy, Retry};
 use mtaio::{DynRuntime, ResourceScope, TaskExecutor, TtlCache, with_causes};
 use mtaio_sim::Sim;
 use tower_service::Service;
@@ -118,7 +118,7 @@ macro_rules! applications {
 
             struct App {
                 rt: DynRuntime,
-                policy: DynPolicy<$error>,
+                policy: Policy<$error>,
                 prices: Arc<TtlCache<u32, u32>>,
                 executor: TaskExecutor,
                 lookup: BoxOpened<u32, u32, $error>,
@@ -132,7 +132,7 @@ macro_rules! applications {
             impl App {
                 async fn new(rt: DynRuntime) -> Result<Self> {
                     let policy = Policy::builder(&rt).retry(Retry::builder().any_error().build().unwrap());
-                    let policy = policy.timeout(Duration::from_secs(1)).build().unwrap().into_dyn();
+                    let policy = policy.timeout(Duration::from_secs(1)).build().unwrap();
                     let prices = Arc::new(TtlCache::new(&rt, 100).unwrap());
 
                     let (cache, supplier) = (Arc::clone(&prices), policy.clone());

@@ -9,7 +9,7 @@ use futures::{StreamExt as _, stream};
 use mtaio::callback::Callback;
 use mtaio::error::FlattenErr;
 use mtaio::pipeline::{BoxOpened, BoxPipeline, Maybe, pipeline};
-use mtaio::policy::{Attempt, CircuitBreaker, DynPolicy, Hedge, Policy, Retry};
+use mtaio::policy::{Attempt, CircuitBreaker, Hedge, Policy, Retry};
 use mtaio::supervisor::Supervisor;
 use mtaio::{CancellationToken, EventEmitter, RuntimeExt, StreamExt as _};
 use mtaio_sim::Sim;
@@ -101,7 +101,7 @@ fn process_many_takes_collected_items() {
 #[test]
 fn a_helper_passes_a_callback_to_a_policy() {
     async fn call(
-        policy: &DynPolicy<anyhow::Error>,
+        policy: &Policy<anyhow::Error>,
         f: impl Callback<Attempt, Output = anyhow::Result<u32>, Future: Send> + Send,
     ) -> anyhow::Result<u32> {
         policy.run(f).await.flatten_err().context("no price")
@@ -117,7 +117,7 @@ fn a_helper_passes_a_callback_to_a_policy() {
     }
 
     let price = spawned(|rt| async move {
-        let policy = Policy::builder(&rt).timeout(LONG).build().unwrap().into_dyn();
+        let policy = Policy::builder(&rt).timeout(LONG).build().unwrap();
         let client = Client("4".into());
         call(&policy, async |_| client.clone().price().await).await.unwrap()
     });

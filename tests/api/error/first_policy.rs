@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
 use mtaio::error::{FlattenErr, is_rejected, is_timed_out};
-use mtaio::policy::{Attempt, DynPolicy, Policy, PolicySettings, UnlessPermanent};
+use mtaio::policy::{Attempt, Policy, PolicySettings, UnlessPermanent};
 use mtaio::{GiveUp, RetryAfter, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn policy(rt: &Sim) -> DynPolicy<anyhow::Error> {
+fn policy(rt: &Sim) -> Policy<anyhow::Error> {
     let policy = Policy::builder(rt).settings(&PolicySettings::default(), UnlessPermanent);
-    policy.unwrap().build().unwrap().into_dyn()
+    policy.unwrap().build().unwrap()
 }
 
 #[test]

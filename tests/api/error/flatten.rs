@@ -10,9 +10,7 @@ use mtaio::cache::{LayeredError, LoadError};
 use mtaio::error::FlattenErr;
 use mtaio::executor::{GatherError, RunError};
 use mtaio::pipeline::{PipelineError, ServeError, Stage, pipeline};
-use mtaio::policy::{
-    Attempt, BatcherError, BreakerError, DynPolicy, Policy, PolicyError, Retry, Verdict,
-};
+use mtaio::policy::{Attempt, BatcherError, BreakerError, Policy, PolicyError, Retry, Verdict};
 use mtaio::time::CascadeError;
 use mtaio::{Error, GiveUp, RetryAfter, Retryable, Runtime, TaskExecutor, TtlCache};
 use mtaio_sim::Sim;
@@ -108,7 +106,7 @@ fn retries_end_with_the_last_error() {
 /// Counts the calls of a load that fails with `error`, in a policy, in a cache, in `outer`.
 async fn count_calls(
     rt: &impl Runtime,
-    outer: &DynPolicy<anyhow::Error>,
+    outer: &Policy<anyhow::Error>,
     error: fn() -> anyhow::Error,
 ) -> (u32, anyhow::Error) {
     let inner = Policy::builder(rt).timeout(SECOND).build().unwrap();
@@ -135,7 +133,7 @@ fn give_up_and_retry_after_keep_their_meaning() {
                 Verdict::Stop if !GiveUp::is_in(&**error) => Verdict::Again,
                 verdict => verdict,
             });
-        let policy = Policy::builder(&rt).retry(retry.build().unwrap()).build().unwrap().into_dyn();
+        let policy = Policy::builder(&rt).retry(retry.build().unwrap()).build().unwrap();
 
         let (calls, error) = count_calls(&rt, &policy, || GiveUp::new("no such user").into()).await;
         assert_eq!(calls, 1);
@@ -188,8 +186,7 @@ fn the_default_retry_retries_even_a_give_up() {
         let policy = Policy::builder(&rt)
             .retry(Retry::builder().any_error().build().unwrap())
             .build()
-            .unwrap()
-            .into_dyn();
+            .unwrap();
 
         let (calls, error) = count_calls(&rt, &policy, || GiveUp::new("no such user").into()).await;
         assert_eq!(calls, 3);

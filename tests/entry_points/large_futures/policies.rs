@@ -51,7 +51,7 @@ async fn boxed_policy(rt: Tokio) {
 }
 
 async fn dyn_policy(rt: Tokio) {
-    default_policy(&rt).into_dyn().run(flaky).await.unwrap();
+    default_policy(&rt).run(flaky).await.unwrap();
 }
 
 async fn every_stage(rt: Tokio) {

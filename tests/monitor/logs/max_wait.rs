@@ -7,7 +7,7 @@ use mtaio::limit::{
     AdaptiveRateLimiter, ConcurrencyLimiter, KeyedRateLimiter, Limiter, Rate, RateLimiter,
     ResourceLimiter, Window, WindowLimiter,
 };
-use mtaio::policy::{DynPolicy, Endpoints, Policy};
+use mtaio::policy::{Endpoints, Policy};
 use mtaio::time::Deadline;
 use mtaio_sim::Sim;
 use mtaio_test::ms;
@@ -68,10 +68,9 @@ fn the_keys_of_a_limiter_share_one_warning() {
 #[test]
 fn the_policies_of_a_per_key_share_one_warning_even_after_evictions() {
     let found = warnings(async |rt| {
-        let policies: PerKey<u32, DynPolicy<String>> =
-            PerKey::builder(&rt).idle_after(ms(1_000)).build(|rt, _| {
-                Ok(Policy::builder(rt).rate_limit(&limiter(rt)).build()?.into_dyn())
-            })?;
+        let policies: PerKey<u32, Policy<String>> = PerKey::builder(&rt)
+            .idle_after(ms(1_000))
+            .build(|rt, _| Ok(Policy::builder(rt).rate_limit(&limiter(rt)).build()?))?;
         for key in [1, 2, 3, 1] {
             overload(&rt, async || policies.get(&key).unwrap().run(async |_| Ok(())).await).await;
             rt.sleep(ms(10_000)).await;

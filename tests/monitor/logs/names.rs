@@ -61,7 +61,7 @@ fn a_name_survives_clones_type_erasure_and_hot_reload() {
                     .apply(&PolicySettings { timeout: Some(SECOND), ..Default::default() })
                     .unwrap();
             }
-            fail(&earlier.into_dyn()).await;
+            fail(&earlier).await;
         });
         assert_outage_of(&lines, Some("stock"));
     }
@@ -70,7 +70,7 @@ fn a_name_survives_clones_type_erasure_and_hot_reload() {
 #[test]
 fn a_policy_can_be_named_after_its_type_is_erased() {
     let (lines, _) = logged(async |rt: Sim| {
-        let policy = Policy::standard(&rt, Always).into_dyn().named("stock").unwrap();
+        let policy = Policy::standard(&rt, Always).named("stock").unwrap();
         fail(&policy).await;
 
         rt.sleep(60 * SECOND).await;
@@ -113,7 +113,7 @@ fn a_watched_policy_logs_its_own_name_or_its_only_label() {
             if let Some(name) = name {
                 policy = policy.named(name).unwrap();
             }
-            fail(&policy.into_dyn()).await;
+            fail(&policy).await;
         });
         assert_outage_of(&lines, expected);
     }
@@ -128,7 +128,7 @@ fn a_label_that_the_registry_rejects_is_no_name() {
         registry.watch_policy("stock", &stock).unwrap();
         registry.watch_policy("stock", &prices).unwrap_err();
         registry.watch_policy("prices", &prices).unwrap();
-        fail(&prices.into_dyn()).await;
+        fail(&prices).await;
     });
     assert_outage_of(&lines, Some("prices"));
 }
@@ -191,7 +191,7 @@ fn a_shared_breaker_never_takes_the_name_of_a_policy() {
 fn the_policies_of_a_watched_per_key_log_no_key() {
     let (lines, _) = logged(async |rt: Sim| {
         let policies = PerKey::builder(&rt)
-            .build(|rt, _: Option<&String>| Ok(Policy::standard(rt, Always).into_dyn()))
+            .build(|rt, _: Option<&String>| Ok(Policy::standard(rt, Always)))
             .unwrap();
         let registry = Registry::new();
         registry.watch_per_key("tenants", &policies, |policy| policy.breaker_stats()).unwrap();

@@ -4,7 +4,7 @@ use anyhow::{Result, ensure};
 use futures::stream;
 use mtaio::error::FlattenErr;
 use mtaio::pipeline::{Batch, Emit, Parallel, RunReport, Transform, pipeline};
-use mtaio::policy::{CircuitBreaker, DynPolicy, Policy, PolicySettings, Retry, UnlessPermanent};
+use mtaio::policy::{CircuitBreaker, Policy, PolicySettings, Retry, UnlessPermanent};
 use mtaio::{GiveUp, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::ms;
@@ -22,7 +22,7 @@ fn ignored_warnings(lines: &[String]) -> usize {
 }
 
 /// Imports 2,000 rows into a database that is down for a second.
-async fn import(rt: &Sim, policy: DynPolicy<anyhow::Error>) -> RunReport<anyhow::Error> {
+async fn import(rt: &Sim, policy: Policy<anyhow::Error>) -> RunReport<anyhow::Error> {
     let outage = rt.now() + ms(100)..rt.now() + ms(1_100);
     let clock = rt.clone();
     let insert = async move |_| {
@@ -40,7 +40,7 @@ async fn import(rt: &Sim, policy: DynPolicy<anyhow::Error>) -> RunReport<anyhow:
 fn skipping_behind_an_open_breaker_warns_once() {
     let (lines, _) = logged(async |rt: Sim| {
         let policy = Policy::builder(&rt).settings(&PolicySettings::default(), UnlessPermanent);
-        let report = import(&rt, policy.unwrap().build().unwrap().into_dyn()).await;
+        let report = import(&rt, policy.unwrap().build().unwrap()).await;
         assert!(report.skipped > 1_000, "{report:?}");
     });
     assert_eq!(skip_warnings(&lines), ["stage=\"store\" skipped=100"]);
@@ -55,7 +55,7 @@ fn a_policy_that_waits_for_its_breaker_skips_nothing() {
             .retry(retry.build().unwrap())
             .breaker_with(&breaker, |error: &anyhow::Error| !GiveUp::is_in(error.as_ref()))
             .timeout(ms(10_000));
-        assert!(import(&rt, policy.build().unwrap().into_dyn()).await.is_complete());
+        assert!(import(&rt, policy.build().unwrap()).await.is_complete());
     });
     assert!(lines.iter().any(|line| line.contains("a circuit breaker opened")));
     assert_eq!((skip_warnings(&lines).len(), ignored_warnings(&lines)), (0, 0));

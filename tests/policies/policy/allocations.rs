@@ -72,7 +72,7 @@ fn a_dyn_policy_allocates_no_more_than_a_boxed_one() {
             .timeout(LONG)
             .build()
             .unwrap();
-        let policy = policy.into_dyn();
+        let policy = policy;
         let allocations = in_the_steady_state(|| policy.run(async |_| Ok(1)));
         // Each call also creates two mutexes.
         assert_eq!(allocations, 100 * (2 + 2 * mutex_allocations()));

@@ -1,4 +1,4 @@
-//! One `DynPolicy` serves calls of any type.
+//! One `Policy` serves calls of any type.
 
 use std::cell::Cell;
 use std::future::pending;
@@ -8,8 +8,8 @@ use std::sync::Arc;
 use futures::{StreamExt, future, stream};
 use mtaio::limit::ConcurrencyLimiter;
 use mtaio::policy::{
-    Again, Always, Attempt, DynPolicy, Hedge, Next, Policy, PolicyError, PolicySettings, Retry,
-    Stage, Stageable,
+    Again, Always, Attempt, Hedge, Next, Policy, PolicyError, PolicySettings, Retry, Stage,
+    Stageable,
 };
 use mtaio::time::timeout;
 use mtaio::{Runtime, RuntimeExt};
@@ -21,7 +21,7 @@ use super::Count;
 type Error = PolicyError<&'static str>;
 
 struct Client {
-    policy: DynPolicy<&'static str>,
+    policy: Policy<&'static str>,
 }
 
 impl Client {
@@ -45,7 +45,7 @@ async fn calls_may_return_any_type_and_borrow<R: Runtime>(rt: R) {
         .timeout(LONG)
         .build()
         .unwrap();
-    let client = Client { policy: policy.into_dyn() };
+    let client = Client { policy: policy };
 
     // Spawning shows that the futures are `Send`.
     let calls = rt.spawn(async move {
@@ -68,7 +68,7 @@ async fn calls_may_return_any_type_and_borrow<R: Runtime>(rt: R) {
 
 async fn a_hedge_returns_the_faster_value_and_drops_the_other<R: Runtime>(rt: R) {
     let policy = Policy::builder(&rt).hedge(Hedge::after(ms(10)).unwrap()).build().unwrap();
-    let policy: DynPolicy<&str> = policy.into_dyn();
+    let policy: Policy<&str> = policy;
     let (rt, alive) = (&rt, &Arc::new(()));
     let calls = &Count::default();
 
@@ -86,7 +86,7 @@ async fn a_cancelled_call_releases_its_permit<R: Runtime>(rt: R) {
     let policy = Policy::builder(&rt)
         .retry(Retry::builder().any_error().build().unwrap())
         .concurrency_limit(&limiter);
-    let policy: DynPolicy<&str> = policy.build().unwrap().into_dyn();
+    let policy: Policy<&str> = policy.build().unwrap();
 
     let hung = policy.run(async |_| pending::<Result<u8, _>>().await);
     let queued = policy.run(async |_| Ok("never"));
@@ -99,7 +99,7 @@ async fn a_cancelled_call_releases_its_permit<R: Runtime>(rt: R) {
 async fn a_stream_keeps_its_permit<R: Runtime>(rt: R) {
     let limiter = ConcurrencyLimiter::new(&rt, 1).unwrap();
     let policy = Policy::builder(&rt).concurrency_limit(&limiter).build().unwrap();
-    let policy: DynPolicy<&str> = policy.into_dyn();
+    let policy: Policy<&str> = policy;
     let call = || timeout(&rt, ms(5), policy.run(async |_| Ok(())));
 
     let items = policy.run_stream(async |_| Ok(stream::iter([Ok(1), Ok(2)]))).await.unwrap();
@@ -136,8 +136,7 @@ impl<T: Send, E: Send> Stage<T, E> for Second {
 #[test]
 fn a_custom_stage_chooses_among_several_values() {
     Sim::run(0, async |rt| {
-        let policy: DynPolicy<&str> =
-            Policy::builder(&rt).stage(Second).build().unwrap().into_dyn();
+        let policy: Policy<&str> = Policy::builder(&rt).stage(Second).build().unwrap();
         let calls = Count::default();
         assert_eq!(policy.run(async |_| Ok(calls.up())).await, Ok(2));
     });
@@ -148,7 +147,7 @@ fn settings_and_the_breaker_stay_within_reach() {
     Sim::run(0, async |rt| {
         let settings = PolicySettings::default();
         let policy = Policy::builder(&rt).settings(&settings, Always).unwrap().build().unwrap();
-        let policy: DynPolicy<&str> = policy.into_dyn();
+        let policy: Policy<&str> = policy;
 
         policy.clone().apply(&settings).unwrap();
         assert!(policy.breaker_stats().is_some());

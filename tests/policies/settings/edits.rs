@@ -10,7 +10,7 @@ use mtaio::limit::{
     AdaptiveConcurrencySettings, AdaptiveRateLimiter, AdaptiveRateSettings, ConcurrencySettings,
     Rate, RateSettings, ResourceSettings,
 };
-use mtaio::policy::{Always, DynPolicy, Policy, PolicySettings, RetrySettings};
+use mtaio::policy::{Always, Policy, PolicySettings, RetrySettings};
 use mtaio::settings::{Reload, WindowSettings};
 use mtaio::{Runtime, RuntimeExt, TtlCache};
 use mtaio_test::{in_virtual_time, ms};
@@ -97,12 +97,12 @@ fn policies(mails: serde_json::Value) -> String {
     json!({ "policies": { "mails": mails } }).to_string()
 }
 
-fn mails(rt: &impl Runtime, settings: &PolicySettings) -> DynPolicy<io::Error> {
-    Policy::builder(rt).settings(settings, Always).unwrap().build().unwrap().into_dyn()
+fn mails(rt: &impl Runtime, settings: &PolicySettings) -> Policy<io::Error> {
+    Policy::builder(rt).settings(settings, Always).unwrap().build().unwrap()
 }
 
 /// Returns the attempts and the whole seconds that a call takes if it hangs.
-async fn hang(rt: &impl Runtime, policy: &DynPolicy<io::Error>) -> (u32, u64) {
+async fn hang(rt: &impl Runtime, policy: &Policy<io::Error>) -> (u32, u64) {
     let start = rt.now();
     let calls = crate::policy::Count::default();
     let call = |_| {

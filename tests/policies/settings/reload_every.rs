@@ -9,7 +9,7 @@ use std::time::Duration;
 use std::{env, fs, future, io, process};
 
 use mtaio::limit::RateLimiter;
-use mtaio::policy::{Always, DynPolicy, Policy};
+use mtaio::policy::{Always, Policy};
 use mtaio::settings::{ServiceSettings, SettingsFile};
 use mtaio::{Runtime, RuntimeExt, Task};
 use mtaio_test::{eventually, in_virtual_time, ms, on_every_real_runtime};
@@ -69,7 +69,7 @@ async fn a_running_policy_gets_its_new_timeout<R: Runtime>(rt: R) {
     let service = Service::new(text);
     let file = &service.file;
     let builder = Policy::builder(&rt).settings(file.current().policy("prices").unwrap(), Always);
-    let prices: DynPolicy<io::Error> = builder.unwrap().build().unwrap().into_dyn();
+    let prices: Policy<io::Error> = builder.unwrap().build().unwrap();
     let _task =
         file.reload_every(&rt, PERIOD, &[("prices", Arc::new(prices.clone()))], drop).unwrap();
 

@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use futures::future::join_all;
 use mtaio::policy::{
-    Always, CircuitBreaker, DynPolicy, Endpoints, OnlyRetryable, Policy, PolicySettings, Retry,
+    Always, CircuitBreaker, Endpoints, OnlyRetryable, Policy, PolicySettings, Retry,
     UnlessPermanent, give_up_if,
 };
 use mtaio::{GiveUp, Retryable};
@@ -197,7 +197,7 @@ async fn attempt<E: Marked>(outcome: Outcome) -> Result<(), E> {
 }
 
 /// The outcomes after which a new policy makes another attempt.
-async fn retried<E: Marked>(policy: &dyn Fn() -> DynPolicy<E>) -> Vec<Outcome> {
+async fn retried<E: Marked>(policy: &dyn Fn() -> Policy<E>) -> Vec<Outcome> {
     let mut outcomes = Vec::new();
     for outcome in ALL {
         let result = policy().run(|_attempt| attempt::<E>(outcome)).await;
@@ -209,7 +209,7 @@ async fn retried<E: Marked>(policy: &dyn Fn() -> DynPolicy<E>) -> Vec<Outcome> {
 }
 
 /// The outcomes of which ten in a row make a new policy reject a call that would succeed.
-async fn opening_the_breaker<E: Marked>(policy: &dyn Fn() -> DynPolicy<E>) -> Vec<Outcome> {
+async fn opening_the_breaker<E: Marked>(policy: &dyn Fn() -> Policy<E>) -> Vec<Outcome> {
     let mut outcomes = Vec::new();
     for outcome in ALL {
         let policy = policy();
@@ -222,7 +222,7 @@ async fn opening_the_breaker<E: Marked>(policy: &dyn Fn() -> DynPolicy<E>) -> Ve
 }
 
 /// The outcomes that eject the first of two endpoints. Only those may cause a failover.
-async fn ejecting<E: Marked>(policy: &dyn Fn() -> DynPolicy<E>) -> Vec<Outcome> {
+async fn ejecting<E: Marked>(policy: &dyn Fn() -> Policy<E>) -> Vec<Outcome> {
     let mut outcomes = Vec::new();
     for outcome in ALL {
         let policy = policy();

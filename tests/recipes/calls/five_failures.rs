@@ -17,7 +17,7 @@ async fn charge(order: u64) -> anyhow::Result<()> {
 }
 
 /// Makes `calls` calls, and returns how many of them the breaker admitted.
-async fn admitted(policy: &DynPolicy<anyhow::Error>, calls: usize) -> usize {
+async fn admitted(policy: &Policy<anyhow::Error>, calls: usize) -> usize {
     let mut admitted = 0;
     for _ in 0..calls {
         let result = finish(policy.run(|_| charge(0))).await;

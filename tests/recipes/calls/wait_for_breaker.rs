@@ -16,7 +16,7 @@ async fn send_webhook(event: u64) -> anyhow::Result<()> {
     RECEIVER.call(event).await
 }
 
-fn policy() -> DynPolicy<anyhow::Error> {
+fn policy() -> Policy<anyhow::Error> {
     patient(&rt(), &CircuitBreaker::builder(&rt()).build().unwrap()).unwrap()
 }
 

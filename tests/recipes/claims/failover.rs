@@ -2,16 +2,16 @@
 //! responses".
 
 use futures::{StreamExt, stream};
-use mtaio::policy::{DynPolicy, Endpoints, Policy, Retry};
+use mtaio::policy::{Endpoints, Policy, Retry};
 use mtaio::time::timeout;
 use mtaio::{GiveUp, Runtime};
 use mtaio_sim::Sim;
 
 use crate::support::{MINUTE, SECOND};
 
-fn classifying_policy(rt: &Sim) -> DynPolicy<anyhow::Error> {
+fn classifying_policy(rt: &Sim) -> Policy<anyhow::Error> {
     let retry = Retry::builder().unless_permanent().build().unwrap();
-    Policy::builder(rt).retry(retry).build().unwrap().into_dyn()
+    Policy::builder(rt).retry(retry).build().unwrap()
 }
 
 #[test]
@@ -20,8 +20,7 @@ fn a_permanent_error_spares_the_endpoint_unless_the_retry_takes_any_error() {
         let plain = Policy::builder(&rt)
             .retry(Retry::builder().any_error().build().unwrap())
             .build()
-            .unwrap()
-            .into_dyn();
+            .unwrap();
         for (policy, has_classifier) in [(classifying_policy(&rt), true), (plain, false)] {
             let regions = Endpoints::in_order(["eu", "us"]).build(&rt).unwrap();
             for _ in 0..5 {
@@ -56,7 +55,7 @@ fn a_retry_backs_off_once_the_call_has_tried_every_endpoint() {
 #[test]
 fn only_an_idle_timeout_ends_a_reply_that_stalls() {
     Sim::run(0, async |rt| {
-        let guarded = Policy::builder(&rt).idle_timeout(20 * SECOND).build().unwrap().into_dyn();
+        let guarded = Policy::builder(&rt).idle_timeout(20 * SECOND).build().unwrap();
         for (policy, has_idle_timeout) in [(guarded, true), (classifying_policy(&rt), false)] {
             let providers = Endpoints::in_order(["one"]).timeout(SECOND).build(&rt).unwrap();
             let reply = providers.run_stream(&policy, async |_, _| {

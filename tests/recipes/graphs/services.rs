@@ -30,12 +30,12 @@ mod last_hop {
 
     recipe!("examples/recipes/call_graph_database.rs");
 
-    pub(super) fn policy(host: &Host, limit: Duration) -> DynPolicy<anyhow::Error> {
+    pub(super) fn policy(host: &Host, limit: Duration) -> Policy<anyhow::Error> {
         database_policy(host, limit).unwrap()
     }
 
     pub(super) async fn handle(
-        policy: &DynPolicy<anyhow::Error>,
+        policy: &Policy<anyhow::Error>,
         database: &Database,
         host: &Host,
     ) -> Result<(), StatusCode> {
@@ -110,7 +110,7 @@ enum Next {
     Service(Upstream),
     /// A client with the defaults. It has a host if the service has only one.
     DefaultService(Client, Option<String>),
-    Database(DynPolicy<anyhow::Error>, Database),
+    Database(Policy<anyhow::Error>, Database),
 }
 
 struct Handler {
@@ -186,7 +186,7 @@ impl World {
             let policy = if self.follows_page() {
                 last_hop::policy(host, self.time_limit(hop))
             } else {
-                Policy::standard(host, UnlessPermanent).into_dyn()
+                Policy::standard(host, UnlessPermanent)
             };
             return Ok(Next::Database(policy, self.databases[route].clone()));
         }

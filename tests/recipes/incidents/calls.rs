@@ -8,13 +8,13 @@ use futures::future::BoxFuture;
 use mtaio::GiveUp;
 use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter};
 use mtaio::monitor::PolicyCounts;
-use mtaio::policy::{CircuitBreaker, DynPolicy, Endpoints, Policy, Retry, UnlessPermanent};
+use mtaio::policy::{CircuitBreaker, Endpoints, Policy, Retry, UnlessPermanent};
 
 use super::service::{Dependency, EVENT_END, EVENT_START, Fault, Service, TICK};
 use crate::support::{MINUTE, SECOND};
 
-fn standard(service: &Service) -> Result<DynPolicy<anyhow::Error>> {
-    let policy = Policy::standard(&service.rt, UnlessPermanent).into_dyn();
+fn standard(service: &Service) -> Result<Policy<anyhow::Error>> {
+    let policy = Policy::standard(&service.rt, UnlessPermanent);
     service.registry.watch_policy("supplier", &policy)?;
     Ok(policy)
 }
@@ -23,7 +23,7 @@ fn standard(service: &Service) -> Result<DynPolicy<anyhow::Error>> {
 fn call_every(
     service: &Service,
     period: Duration,
-    policy: DynPolicy<anyhow::Error>,
+    policy: Policy<anyhow::Error>,
     dependency: Box<dyn Fn(u32) -> Dependency + Send>,
 ) {
     service.every(period, move |number| {
@@ -45,7 +45,7 @@ pub(super) fn policy_without_retry(service: &Service) -> Result<()> {
     service.registry.watch("payments", move || counts.clone())?;
 
     let call = service.dependency(Fault::Fail);
-    call_every(service, TICK, policy.into_dyn(), Box::new(move |_| Arc::clone(&call)));
+    call_every(service, TICK, policy, Box::new(move |_| Arc::clone(&call)));
     Ok(())
 }
 
@@ -115,7 +115,7 @@ pub(super) fn endpoints(service: &Service, faults: [Fault; 2]) -> Result<()> {
 
     let retry = Retry::builder().max_attempts(3).unless_permanent().build()?;
     let policy = Policy::builder(&service.rt).retry(retry).timeout(SECOND).build()?;
-    let policy: DynPolicy<anyhow::Error> = policy.into_dyn();
+    let policy: Policy<anyhow::Error> = policy;
     service.every(TICK, move |_| {
         let regions = regions.clone();
         let policy = policy.clone();

@@ -110,7 +110,7 @@ async fn callers_without_a_timeout_get_a_backlog_of_100_per_host() {
             .breaker(&CircuitBreaker::builder(rt).max_silence(5 * SECOND).build()?)
             .concurrency_limit(&overall)
             .timeout(5 * SECOND);
-        Ok(policy.build()?.into_dyn())
+        Ok(policy.build()?)
     });
     let hosts = hosts.unwrap();
     BAD.start_incident(Fault::Delay(4 * SECOND));

@@ -13,7 +13,7 @@ use mtaio::limit::{
     RateLimiter, RateRule,
 };
 use mtaio::policy::{
-    self, Classify, DynPolicy, Endpoints, HedgeSettings, OnlyRetryable, Policy, PolicySettings,
+    self, Classify, Endpoints, HedgeSettings, OnlyRetryable, Policy, PolicySettings,
     UnlessPermanent,
 };
 use mtaio::{ConfigError, RetryAfter, Runtime, RuntimeExt};
@@ -47,7 +47,7 @@ pub(super) fn build(plan: &Plan, host: &Host, servers: &[Server]) -> Result<Call
         Client::Endpoints(order) => {
             let endpoints = endpoints(plan, host, order, vec![0, 1])?;
             let policy = Policy::builder(host).settings(&failover(plan), UnlessPermanent)?;
-            let policy: DynPolicy<anyhow::Error> = policy.build()?.into_dyn();
+            let policy: Policy<anyhow::Error> = policy.build()?;
             let shared = Arc::new((endpoints, policy, host.clone(), servers.to_vec()));
             Ok(erase(shared, |shared, items| async move {
                 let (endpoints, policy, host, servers) = &*shared;
@@ -57,7 +57,7 @@ pub(super) fn build(plan: &Plan, host: &Host, servers: &[Server]) -> Result<Call
         }
         Client::Layer => {
             let limiter = Limiter::new(plan, host, &servers[0])?;
-            let policy: DynPolicy<Failure> = limiter.policy(plan, host, OnlyRetryable)?;
+            let policy: Policy<Failure> = limiter.policy(plan, host, OnlyRetryable)?;
             Ok(over_http(
                 &ClientLayer::with_policy(host, move |_, _| Ok(policy.clone()))?,
                 host,
@@ -208,12 +208,7 @@ impl Limiter {
     }
 
     /// The standard policy's stages, with this limiter between the breaker and the timeout.
-    fn policy<E, C>(
-        &self,
-        plan: &Plan,
-        host: &Host,
-        classify: C,
-    ) -> Result<DynPolicy<E>, ConfigError>
+    fn policy<E, C>(&self, plan: &Plan, host: &Host, classify: C) -> Result<Policy<E>, ConfigError>
     where
         E: Send + Sync + 'static,
         C: Classify<E> + Copy + Send + Sync + 'static,
@@ -224,7 +219,7 @@ impl Limiter {
             ($add:expr) => {{
                 let policy =
                     Policy::builder(host).settings_with(&settings(plan), classify, $add)?;
-                policy.build()?.into_dyn()
+                policy.build()?
             }};
         }
 

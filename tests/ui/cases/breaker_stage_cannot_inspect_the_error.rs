@@ -1,9 +1,9 @@
 //! A policy's breaker gets an error that isn't a `std::error::Error`. The message names `breaker_with`.
 
 use mtaio::Runtime;
-use mtaio::policy::{CircuitBreaker, DynPolicy, Policy};
+use mtaio::policy::{CircuitBreaker, Policy};
 
-fn policy(rt: &impl Runtime, breaker: &CircuitBreaker) -> DynPolicy<u16> {
+fn policy(rt: &impl Runtime, breaker: &CircuitBreaker) -> Policy<u16> {
     Policy::builder(rt).breaker(breaker).build().unwrap().into_dyn::<u16>()
 }
 

@@ -1,9 +1,9 @@
 //! `flatten_err` is called on the future instead of its result.
 
 use mtaio::error::FlattenErr;
-use mtaio::policy::DynPolicy;
+use mtaio::policy::Policy;
 
-async fn price(policy: &DynPolicy<anyhow::Error>) -> anyhow::Result<u32> {
+async fn price(policy: &Policy<anyhow::Error>) -> anyhow::Result<u32> {
     policy.run(async |_| Ok(4)).flatten_err()
 }
 

@@ -1,9 +1,9 @@
 //! A helper passes on an `AsyncFn`, whose future isn't known to be `Send`.
 
-use mtaio::policy::{Attempt, DynPolicy};
+use mtaio::policy::{Attempt, Policy};
 
 async fn call(
-    policy: &DynPolicy<String>,
+    policy: &Policy<String>,
     f: impl AsyncFn(Attempt) -> Result<u32, String> + Send + Sync,
 ) -> Option<u32> {
     policy.run(async |attempt| f(attempt).await).await.ok()

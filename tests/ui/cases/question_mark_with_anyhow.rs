@@ -1,9 +1,9 @@
 //! `anyhow::Error` is no `Error`, so neither is a wrapper around it.
 
 use mtaio::pipeline::BoxOpened;
-use mtaio::policy::DynPolicy;
+use mtaio::policy::Policy;
 
-async fn price(policy: &DynPolicy<anyhow::Error>) -> anyhow::Result<u32> {
+async fn price(policy: &Policy<anyhow::Error>) -> anyhow::Result<u32> {
     Ok(policy.run(async |_| Ok(4)).await?)
 }
 

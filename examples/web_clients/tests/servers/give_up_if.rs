@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mtaio::policy::{DynPolicy, Policy, PolicyError, PolicySettings, give_up_if};
+use mtaio::policy::{Policy, PolicyError, PolicySettings, give_up_if};
 use mtaio_tokio::Tokio;
 
 use crate::server::Reply::{Closes, Hangs, Midway, Status};
@@ -10,7 +10,7 @@ use crate::server::Server;
 
 struct Client {
     http: reqwest::Client,
-    policy: DynPolicy<reqwest::Error>,
+    policy: Policy<reqwest::Error>,
 }
 
 impl Client {
@@ -22,7 +22,7 @@ impl Client {
                 })
         });
         let policy = Policy::builder(&Tokio::current().unwrap()).settings(settings, classify);
-        let policy = policy.unwrap().build().unwrap().into_dyn();
+        let policy = policy.unwrap().build().unwrap();
         Self { http: reqwest::Client::builder().no_proxy().build().unwrap(), policy }
     }
 

@@ -12,7 +12,7 @@ use mtaio::limit::{
     Window, WindowLimiter,
 };
 use mtaio::monitor::PolicyCounts;
-use mtaio::policy::{CircuitBreaker, DynPolicy, Policy, PolicySettings, UnlessPermanent};
+use mtaio::policy::{CircuitBreaker, Policy, PolicySettings, UnlessPermanent};
 use mtaio::time::timeout;
 use mtaio::{ConfigError, DynRuntime, Runtime, RuntimeExt};
 use mtaio_test::{in_virtual_time, ms};
@@ -157,8 +157,8 @@ async fn new_settings_do_not_count_as_a_clone<R: Runtime>(rt: R) {
 async fn policies_share_a_quota_from_another_map_however_long_it_is_idle<R: Runtime>(rt: R) {
     let quotas = per_key(&rt, rate);
     let of_tenants = quotas.clone();
-    let routes: PerKey<u32, DynPolicy<io::Error>> = per_key(&rt, move |rt| {
-        Ok(Policy::builder(rt).rate_limit(&*of_tenants.get(&1)?).build()?.into_dyn())
+    let routes: PerKey<u32, Policy<io::Error>> = per_key(&rt, move |rt| {
+        Ok(Policy::builder(rt).rate_limit(&*of_tenants.get(&1)?).build()?)
     });
     let _first = routes.get(&1).unwrap();
     left_after_idling(&rt, &quotas).await;

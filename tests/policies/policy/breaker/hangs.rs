@@ -7,14 +7,14 @@ use futures::future::join_all;
 use mtaio::cache::TtlCache;
 use mtaio::limit::ConcurrencyLimiter;
 use mtaio::policy::{
-    Attempt, BreakerState, CircuitBreaker, DynPolicy, Endpoints, Hedge, Policy, PolicySettings,
-    Retry, UnlessPermanent,
+    Attempt, BreakerState, CircuitBreaker, Endpoints, Hedge, Policy, PolicySettings, Retry,
+    UnlessPermanent,
 };
 use mtaio::time::{Deadline, timeout};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_test::{LONG, in_virtual_time, ms, on_every_runtime};
 
-type Stored = DynPolicy<anyhow::Error>;
+type Stored = Policy<anyhow::Error>;
 
 async fn hang(_: Attempt) -> anyhow::Result<()> {
     pending().await
@@ -36,11 +36,11 @@ fn policies(rt: &impl Runtime) -> Vec<Stored> {
         .settings_with(&extra, UnlessPermanent, |attempt| attempt.breaker(&shared))
         .unwrap();
     vec![
-        deadline().breaker(&breaker(rt)).build().unwrap().into_dyn(),
-        deadline().retry(Retry::default()).breaker(&breaker(rt)).build().unwrap().into_dyn(),
-        own.build().unwrap().into_dyn(),
-        outer.build().unwrap().into_dyn(),
-        extra.build().unwrap().into_dyn(),
+        deadline().breaker(&breaker(rt)).build().unwrap(),
+        deadline().retry(Retry::default()).breaker(&breaker(rt)).build().unwrap(),
+        own.build().unwrap(),
+        outer.build().unwrap(),
+        extra.build().unwrap(),
     ]
 }
 
@@ -109,10 +109,8 @@ async fn a_callers_shorter_deadline_or_cancellation_does_not_count<R: Runtime>(r
 async fn a_call_that_queued_for_most_of_the_deadline_does_not_count<R: Runtime>(rt: R) {
     let (breaker, limiter) = (breaker(&rt), ConcurrencyLimiter::new(&rt, 1).unwrap());
     let deadline = || Policy::builder(&rt).deadline(ms(100));
-    let inside: Stored =
-        deadline().breaker(&breaker).concurrency_limit(&limiter).build().unwrap().into_dyn();
-    let outside =
-        deadline().concurrency_limit(&limiter).breaker(&breaker).build().unwrap().into_dyn();
+    let inside: Stored = deadline().breaker(&breaker).concurrency_limit(&limiter).build().unwrap();
+    let outside = deadline().concurrency_limit(&limiter).breaker(&breaker).build().unwrap();
 
     for policy in [inside, outside] {
         for wait in [60, 120] {

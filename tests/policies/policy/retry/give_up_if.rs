@@ -11,8 +11,8 @@ use std::time::Duration;
 use futures::future::join_all;
 use futures::{FutureExt, TryStreamExt, stream};
 use mtaio::policy::{
-    Attempt, Classify, DynPolicy, Endpoints, GiveUpIf, HedgeSettings, LogErrors, Policy,
-    PolicyError, PolicySettings, Retry, RetrySettings, UnlessPermanent, Verdict, give_up_if,
+    Attempt, Classify, Endpoints, GiveUpIf, HedgeSettings, LogErrors, Policy, PolicyError,
+    PolicySettings, Retry, RetrySettings, UnlessPermanent, Verdict, give_up_if,
 };
 use mtaio::time::Jitter;
 use mtaio::{GiveUp, RetryAfter, Runtime, RuntimeExt};
@@ -57,13 +57,13 @@ fn busy(delay: Duration) -> io::Error {
     io::Error::other(RetryAfter::new(delay, "busy"))
 }
 
-fn policy(rt: &impl Runtime, settings: &PolicySettings) -> DynPolicy<io::Error> {
+fn policy(rt: &impl Runtime, settings: &PolicySettings) -> Policy<io::Error> {
     let policy = Policy::builder(rt).settings(settings, give_up_if(is_missing));
-    policy.expect("valid settings").build().expect("valid settings").into_dyn()
+    policy.expect("valid settings").build().expect("valid settings")
 }
 
 /// Makes a call whose attempts all fail with `error`.
-async fn fail(policy: &DynPolicy<io::Error>, error: fn() -> io::Error) -> PolicyError<io::Error> {
+async fn fail(policy: &Policy<io::Error>, error: fn() -> io::Error) -> PolicyError<io::Error> {
     policy.run(async move |_| Err::<(), _>(error())).await.expect_err("the call should fail")
 }
 
@@ -128,7 +128,7 @@ async fn a_panic_in_the_predicate_fails_only_its_call<R: Runtime>(rt: R) {
     });
     let settings = PolicySettings { deadline: None, timeout: None, ..<_>::default() };
     let policy = Policy::builder(&rt).settings(&settings, classify).expect("valid settings");
-    let policy = policy.build().expect("valid settings").into_dyn();
+    let policy = policy.build().expect("valid settings");
     let endpoints = Endpoints::in_order(["a"]).build(&rt).expect("valid settings");
 
     for _ in 0..2 {
@@ -247,7 +247,7 @@ async fn a_delay_that_a_stream_requests_pauses_its_endpoint<R: Runtime>(rt: R) {
 
 async fn a_permanent_error_midway_is_a_failure_but_requests_no_delay<R: Runtime>(rt: R) {
     let retry = Retry::builder().give_up_if(is_missing).build().expect("valid settings");
-    let boxed = Policy::builder(&rt).retry(retry).build().expect("valid settings").into_dyn();
+    let boxed = Policy::builder(&rt).retry(retry).build().expect("valid settings");
     let both = || io::Error::new(ErrorKind::NotFound, RetryAfter::new(SECOND, "busy"));
 
     for policy in [boxed, policy(&rt, &PolicySettings::default())] {

@@ -2,7 +2,7 @@
 
 use futures::TryStreamExt;
 use futures::future::join_all;
-use mtaio::policy::{DynPolicy, Policy, PolicyError, PolicyStream, Retry};
+use mtaio::policy::{Policy, PolicyError, PolicyStream, Retry};
 use mtaio_tokio::StrictTokio;
 use tokio::time::{Instant, sleep};
 
@@ -21,7 +21,7 @@ type Chat = PolicyStream<'static, String, anyhow::Error>;
 struct Client {
     chats: Endpoints<Server>,
     embeddings: Endpoints<Server>,
-    policy: DynPolicy<anyhow::Error>,
+    policy: Policy<anyhow::Error>,
 }
 
 impl Client {
@@ -29,7 +29,7 @@ impl Client {
         let [chats, embeddings] = lists(&StrictTokio).unwrap();
         let retry = Retry::builder().unless_permanent().build().unwrap();
         let policy = Policy::builder(&StrictTokio).deadline(DEADLINE).retry(retry);
-        Self { chats, embeddings, policy: policy.build().unwrap().into_dyn() }
+        Self { chats, embeddings, policy: policy.build().unwrap() }
     }
 
     /// Opens a chat, which holds one of its server's slots until it is read or dropped.

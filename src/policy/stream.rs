@@ -1,37 +1,26 @@
 //! Calls that return a stream.
 //!
 //! An attempt runs until its first item, so the stages retry, hedge and time out as for any call. When it succeeds,
-//! they pass what must outlast it to the stream (`handover.rs`), which releases that at its end (`holds.rs`). A
-//! later error may also request a delay (`watch.rs`).
-
-mod handover;
-mod holds;
-mod idle;
-mod permit;
-mod watch;
+//! they pass what must outlast it to the stream, which releases that at its end.
 
 use std::future::{Future, poll_fn};
-use std::mem;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use futures_util::stream::{FusedStream, Stream};
 
-use self::handover::Claim;
-pub use self::handover::{HandingOver, Handover};
-pub use self::holds::Holds;
-pub(super) use self::holds::{Ending, Hold};
-pub use self::idle::IdleTimeoutStage;
-pub(super) use self::permit::LastingPermit;
-pub(super) use self::watch::{ErrorWatch, OwnedStages};
+use super::attempt::Attempt;
+use super::context::CallContext;
 use super::error::PolicyError;
+use super::holds::{Handover, Holds};
 use super::policy::Policy;
-use super::stage::{Attempt, Stage};
+use super::retry::Verdict;
 use crate::callback::{ByValue, Callback};
 use crate::large::in_place;
 use crate::macros::debug_shows;
 
-impl<S> Policy<S> {
+impl<E> Policy<E> {
     /// Calls `f`, which returns a stream, and keeps the policy in force until that stream ends.
     ///
     /// **An attempt lasts until its first item.** Until then, it is retried, hedged and timed out like any call, and an
@@ -50,11 +39,9 @@ impl<S> Policy<S> {
     /// | exceeds the idle timeout, or panics | a failure |
     ///
     /// Adaptive limiters and [`slow_calls`](super::BreakerBuilder::slow_calls) measure the time to the first item.
-    /// For a custom [`Stage`], the call ends at the first item; see also [`Next`](super::Next).
     ///
     /// If a later error requests a delay, it pauses the call's [endpoint](super::Endpoints::run_stream) and the
-    /// limiters of [`pause_on_retry_after`](super::Builder::pause_on_retry_after). A custom classifier on a retry or
-    /// on that stage sees such an error only if the policy is [boxed](Self::boxed).
+    /// limiters of [`pause_on_retry_after`](super::Builder::pause_on_retry_after).
     ///
     /// A probe closes the breaker at its first item. If its stream breaks before the window has
     /// `min_calls` calls, it counts as a failed probe. A stream that was slow to start counts as a
@@ -91,25 +78,23 @@ impl<S> Policy<S> {
     #[doc(alias = "server-sent events")]
     #[doc(alias = "SSE")]
     #[expect(clippy::manual_async_fn, reason = "callers can't prove `Send` for an async function")]
-    pub fn run_stream<'s, T, E, St, F>(
+    pub fn run_stream<'s, T, St, F>(
         &self,
         f: F,
     ) -> impl Future<Output = Result<PolicyStream<'s, T, E>, PolicyError<E>>> + Send
     where
-        S: Stage<PolicyStream<'s, T, E>, E>,
         F: Callback<Attempt, Output = Result<St, E>, Future: Send> + Send,
         St: Stream<Item = Result<T, E>> + Send + 's,
         T: Send,
         E: Send,
     {
         async move {
-            let handover = &Handover::default();
-            let open = ByValue::new(move |attempt: Attempt| {
-                PolicyStream::open(move || f.call(attempt), handover)
-            });
-            let opening = self.handing_over(Some(handover));
-            let stream = in_place!(opening.run(open)).await?;
-            Ok(stream.take_over(handover, &self.stage))
+            let handover = Handover::default();
+            let context = CallContext::new(Some(&handover), None);
+            let open =
+                ByValue::new(move |attempt: Attempt| PolicyStream::open(move || f.call(attempt)));
+            let stream = in_place!(self.run_in(&context, Attempt::FIRST, open)).await?;
+            Ok(stream.take_over(&handover, self))
         }
     }
 }
@@ -121,8 +106,7 @@ impl<S> Policy<S> {
 /// the source and releases the call's permits. So does dropping it, but a stream that is kept and never polled holds
 /// them indefinitely.
 ///
-/// It is `Send` and `Unpin`, and borrows only what its source does. A stored policy for streams has the type
-/// `BoxPolicy<PolicyStream<'static, T, E>, E>`.
+/// It is `Send` and `Unpin`, and borrows only what its source does.
 ///
 /// # Examples
 ///
@@ -130,6 +114,7 @@ impl<S> Policy<S> {
 ///
 /// ```
 /// use std::io;
+/// use std::time::Duration;
 /// use futures::{TryStreamExt, stream};
 /// use mtaio::policy::{Fallback, Policy, PolicyError, PolicyStream};
 ///
@@ -141,9 +126,9 @@ impl<S> Policy<S> {
 ///     eprintln!("the chat failed: {error:?}");
 ///     Ok(PolicyStream::new(stream::iter([Ok("Try again later.".to_owned())])))
 /// });
-/// let policy = Policy::builder(&rt).fallback(apology).build()?;
+/// let policy = Policy::builder(&rt).timeout(Duration::from_secs(5)).build()?;
 ///
-/// let reply = policy.run_stream(|_attempt| chat()).await?;
+/// let reply = apology.run(policy.run_stream(|_attempt| chat())).await?;
 /// assert_eq!(reply.try_collect::<String>().await?, "Try again later.");
 /// # anyhow::Ok(())
 /// # }).unwrap();
@@ -158,9 +143,8 @@ pub struct PolicyStream<'a, T, E> {
     /// `None` once it has ended. It is declared before the fields that release permits, so that it is dropped first.
     source: Option<Source<'a, T, E>>,
     holds: Holds,
-    watch: ErrorWatch<E>,
-    /// Set while the stream is on its way out through the stages.
-    claim: Option<Claim>,
+    /// The policy that acts on an error of the source.
+    policy: Option<Policy<E>>,
 }
 
 type Source<'a, T, E> = Pin<Box<dyn Stream<Item = Result<T, E>> + Send + 'a>>;
@@ -168,20 +152,11 @@ type Source<'a, T, E> = Pin<Box<dyn Stream<Item = Result<T, E>> + Send + 'a>>;
 impl<'a, T, E> PolicyStream<'a, T, E> {
     /// Wraps `source`, so that a [`Fallback`](super::Fallback) can return it in place of the call's stream.
     pub fn new(source: impl Stream<Item = Result<T, E>> + Send + 'a) -> Self {
-        Self {
-            first: None,
-            source: Some(Box::pin(source)),
-            holds: Holds::default(),
-            watch: ErrorWatch::new(),
-            claim: None,
-        }
+        Self { first: None, source: Some(Box::pin(source)), holds: Holds::default(), policy: None }
     }
 
     /// Makes one attempt: opens the source, and waits for its first item.
-    pub(super) async fn open<C, St>(
-        call: impl FnOnce() -> C,
-        handover: &Handover,
-    ) -> Result<Self, E>
+    pub(super) async fn open<C, St>(call: impl FnOnce() -> C) -> Result<Self, E>
     where
         C: Future<Output = Result<St, E>>,
         St: Stream<Item = Result<T, E>> + Send + 'a,
@@ -189,27 +164,29 @@ impl<'a, T, E> PolicyStream<'a, T, E> {
         let mut source = Box::pin(call().await?);
         let first = poll_fn(|cx| source.as_mut().poll_next(cx)).await.transpose()?;
         let source = first.is_some().then_some(source as Source<'a, T, E>);
-        Ok(Self {
-            first,
-            source,
-            holds: Holds::default(),
-            watch: ErrorWatch::new(),
-            claim: Some(handover.claim()),
-        })
+        Ok(Self { first, source, holds: Holds::default(), policy: None })
     }
 
-    /// Takes what the stages have handed over, now that the policy has returned this stream.
-    pub(super) fn take_over(mut self, handover: &Handover, stages: &impl Stage<Self, E>) -> Self {
-        // A fallback may have returned the stream of another policy, which has holds of its own.
-        self.holds.merge(handover.take());
-        // Only an attempt's stream has a claim. The errors of a fallback's stream come from another service.
-        if self.claim.take().is_some() && self.source.is_some() {
-            stages.watch_stream(&mut self.watch);
-        }
-        if self.source.is_none() {
-            self.holds.release();
+    /// Takes what the stages have handed over, now that `policy` has returned this stream.
+    pub(super) fn take_over(mut self, handover: &Handover, policy: &Policy<E>) -> Self {
+        self.holds = handover.take();
+        match self.source {
+            // Without the cost, whose estimate is charged when its last handle is dropped.
+            Some(_) => {
+                self.policy = Some(Policy { shared: Arc::clone(&policy.shared), cost: None })
+            }
+            None => self.holds.release(),
         }
         self
+    }
+
+    /// Pauses the policy's limiters and the call's endpoint, if `error` requests a delay.
+    fn pause_if_requested(&self, policy: &Policy<E>, error: &E) {
+        policy.shared.limits.pause_if_requested(error);
+        let verdict = policy.shared.classify.as_ref().map(|classify| classify.classify(error));
+        if let Some(Verdict::After(delay)) = verdict {
+            self.holds.pause_for(delay);
+        }
     }
 }
 
@@ -228,10 +205,11 @@ impl<T, E> Stream for PolicyStream<'_, T, E> {
         let item = ready!(this.holds.poll_next(cx, |cx| source.as_mut().poll_next(cx)));
         if !matches!(item, Some(Ok(_))) {
             this.source = None;
-            let watch = mem::replace(&mut this.watch, ErrorWatch::new());
             // Pause before releasing the permits, which would admit the next waiter.
-            if let Some(Err(PolicyError::Failed(error))) = &item {
-                watch.report(error).into_iter().for_each(|delay| this.holds.pause_for(delay));
+            if let (Some(policy), Some(Err(PolicyError::Failed(error)))) =
+                (this.policy.take(), &item)
+            {
+                this.pause_if_requested(&policy, error);
             }
             this.holds.release();
         }

@@ -83,20 +83,13 @@ impl Holds {
 
     /// Adds an idle timeout that no stage has set.
     pub fn add_idle_timeout(&mut self, rt: &DynRuntime, limit: Duration) {
-        self.limit_idle(IdleTimer::new(IdleTimeout::unheard(rt, limit)));
+        self.limit_idle(IdleTimer::new(IdleTimeout { rt: rt.clone(), limit, policy: None }));
     }
 
     /// Of several idle timeouts, the shortest applies.
     pub(super) fn limit_idle(&mut self, timer: IdleTimer) {
         if self.idle.as_ref().is_none_or(|idle| timer.limit() < idle.limit()) {
             self.idle = Some(timer);
-        }
-    }
-
-    pub(super) fn merge(&mut self, mut outer: Self) {
-        self.held.append(&mut outer.held);
-        if let Some(timer) = outer.idle.take() {
-            self.limit_idle(timer);
         }
     }
 }

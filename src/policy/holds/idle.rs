@@ -1,6 +1,5 @@
 //! The timeout between the items of a stream.
 
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,71 +9,15 @@ use std::time::Duration;
 use futures_util::task::AtomicWaker;
 use mtaio_runtime::{DynRuntime, Instant, Runtime};
 
-use crate::macros::debug_shows;
-use crate::policy::builder::Builder;
-use crate::policy::error::PolicyError;
-use crate::policy::listener::{Listener, PolicyEvent, notify};
-use crate::policy::plan::{Plan, StageKind};
-use crate::policy::stage::{Around, Attempt, Next, Once, Stage, Stageable};
+use crate::policy::listener::{Listeners, PolicyEvent, notify};
 use crate::time::{Elapsed, OrphanWarning, Timer, WaitLimit};
 
-impl<S, L: Listener + Clone + 'static> Builder<S, L> {
-    /// Limits how long a stream from [`run_stream`](crate::policy::Policy::run_stream) waits for each item after its
-    /// first. When the time is up, the stream yields [`PolicyError::Elapsed`] and ends. Default: no limit.
-    ///
-    /// The time starts when the consumer asks for an item, so time spent between items doesn't count. It starts over
-    /// if the consumer leaves a wait for longer than `limit`, and the source was ready to continue meanwhile.
-    ///
-    /// The stage can go anywhere in the policy, and has no effect on calls that don't stream.
-    #[doc(alias = "read timeout")]
-    pub fn idle_timeout(self, limit: Duration) -> Builder<Around<S, IdleTimeoutStage>, L> {
-        let (rt, listener) = (DynRuntime::new(&self.rt), Arc::new(self.listener.clone()));
-        let warning = Some(self.warning.clone());
-        self.stage(IdleTimeoutStage(IdleTimeout { rt, limit, listener: Some(listener), warning }))
-    }
-}
-
-/// The stage added by [`Builder::idle_timeout`].
 #[derive(Clone)]
-#[doc(hidden)]
-pub struct IdleTimeoutStage(IdleTimeout);
-
-impl Stageable for IdleTimeoutStage {
-    type Calls = Once;
-
-    fn describe(&self, plan: &mut Plan) {
-        plan.add_stage(StageKind::IdleTimeout).time = Some(self.0.limit);
-        plan.add_log(self.0.warning.as_ref().map(|warning| &warning.policy));
-    }
-}
-
-impl<T, E> Stage<T, E> for IdleTimeoutStage {
-    #[inline]
-    fn call<N: Next<T, E>>(
-        &self,
-        attempt: Attempt,
-        next: N,
-    ) -> impl Future<Output = Result<T, PolicyError<E>>> + Send {
-        if let Some(handover) = next.handover() {
-            handover.limit_idle(&self.0);
-        }
-        next.call(attempt)
-    }
-}
-
-#[derive(Clone)]
-pub(super) struct IdleTimeout {
-    rt: DynRuntime,
-    limit: Duration,
-    listener: Option<Arc<dyn Listener>>,
-    warning: Option<OrphanWarning>,
-}
-
-impl IdleTimeout {
-    /// Creates a timeout without a listener.
-    pub(super) fn unheard(rt: &DynRuntime, limit: Duration) -> Self {
-        Self { rt: rt.clone(), limit, listener: None, warning: None }
-    }
+pub(in crate::policy) struct IdleTimeout {
+    pub(in crate::policy) rt: DynRuntime,
+    pub(in crate::policy) limit: Duration,
+    /// Where its policy reports timeouts, if it is a stage of one.
+    pub(in crate::policy) policy: Option<(Listeners, OrphanWarning)>,
 }
 
 /// Times the waits of one stream.
@@ -142,7 +85,7 @@ impl IdleTimer {
 
     /// Begins a wait if there is none, and polls for its timeout.
     fn poll_elapsed(&mut self, cx: &mut Context<'_>, was_woken: bool) -> Poll<Elapsed> {
-        let IdleTimeout { rt, limit, listener, warning } = &self.timeout;
+        let IdleTimeout { rt, limit, policy } = &self.timeout;
         let now = rt.now();
         // A source makes no progress unless it is polled. If it asked for that in vain, the consumer is to blame.
         let was_neglected = |wait: &Wait| was_woken && now - wait.polled_at > *limit;
@@ -152,18 +95,17 @@ impl IdleTimer {
         let wait = WaitLimit::own(began, *limit);
         let due = wait.at.unwrap_or(Instant::MAX);
         if Pin::new(&mut self.timer).poll_until(cx, rt, due).is_pending() {
-            if let Some(warning) = warning {
+            if let Some((_, warning)) = policy {
                 warning.check(&self.timer);
             }
             return Poll::Pending;
         }
 
-        let policy = warning.as_ref().map(|warning| &warning.policy);
-        notify(policy, listener.as_deref().unwrap_or(&()), || PolicyEvent::TimedOut {
-            limit: *limit,
-        });
+        let event = || PolicyEvent::TimedOut { limit: *limit };
+        match policy {
+            Some((listeners, warning)) => notify(Some(&warning.policy), listeners, event),
+            None => notify(None, &(), event),
+        }
         Poll::Ready(wait.elapsed(rt.now()).of_idle_stream())
     }
 }
-
-debug_shows! { [] IdleTimeoutStage[] { limit: 0.limit } }

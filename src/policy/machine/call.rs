@@ -1,0 +1,95 @@
+//! What all stages of one call can see.
+
+use std::future::{Future, Pending};
+use std::pin::Pin;
+use std::task::{Context, Poll, ready};
+
+use mtaio_runtime::{DynRuntime, Runtime};
+
+use crate::policy::attempt::Attempt;
+use crate::policy::context::CallContext;
+use crate::policy::cost::CallCost;
+use crate::policy::error::PolicyError;
+use crate::policy::limits::{Admission, Permits, Place};
+use crate::policy::listener::{PolicyEvent, notify};
+use crate::policy::progress::Progress;
+use crate::policy::stages::{Shared, Stages};
+use crate::time::{Elapsed, Timeout};
+
+/// The result of polling a stage. The value of a successful call stays with its [`Function`].
+pub(super) type Polled<E> = Poll<Result<(), PolicyError<E>>>;
+
+/// The user's function and its running futures, one for each leg.
+pub(super) trait Function<E> {
+    /// Polls the future of `leg`, after calling the function if there is none. If `is_last` is set,
+    /// the function won't be called again.
+    fn poll(
+        &mut self,
+        cx: &mut Context<'_>,
+        leg: usize,
+        attempt: Attempt,
+        is_last: bool,
+    ) -> Polled<E>;
+
+    /// Drops the future of `leg`, if there is one.
+    fn cancel(&mut self, leg: usize);
+}
+
+/// A call's policy, its context and its function, during one poll.
+pub(super) struct Call<'a, 'p, E> {
+    pub(super) policy: &'a Shared<E>,
+    pub(super) stages: &'p Stages,
+    pub(super) context: &'a CallContext<'a>,
+    pub(super) cost: Option<&'a CallCost>,
+    pub(super) function: &'p mut dyn Function<E>,
+}
+
+impl<'a, E> Call<'a, '_, E> {
+    /// Passes the limiters of `place`. Returns the result of this poll unless they have all admitted
+    /// the call.
+    #[inline]
+    pub(super) fn poll_admit(
+        &self,
+        cx: &mut Context<'_>,
+        permits: &mut Permits<'a>,
+        place: &'a Place<E>,
+    ) -> Option<Polled<E>> {
+        if !permits.must_enter(place) {
+            return None;
+        }
+
+        let Self { policy, context, cost, .. } = *self;
+        let admission = Admission { limits: &policy.limits, cost, handover: context.handover };
+        match permits.poll_enter(cx, place, &admission) {
+            Poll::Ready(Ok(())) => None,
+            Poll::Ready(Err(error)) => {
+                self.report(PolicyEvent::Limited);
+                Some(Poll::Ready(Err(PolicyError::Limited(error))))
+            }
+            Poll::Pending => Some(Poll::Pending),
+        }
+    }
+
+    /// Reports a timeout or a missed deadline, and returns its error.
+    #[cold]
+    pub(super) fn timed_out(&self, elapsed: Elapsed, progress: Progress) -> PolicyError<E> {
+        self.report(PolicyEvent::TimedOut { limit: elapsed.limit() });
+        // A call that never ran can be retried even if it isn't idempotent.
+        PolicyError::Elapsed(elapsed.in_queue(progress.has_waited && !progress.is_made))
+    }
+
+    #[cold]
+    fn report(&self, event: PolicyEvent) {
+        notify(Some(&self.policy.warning.policy), &self.policy.listeners, || event);
+    }
+}
+
+pub(super) type Sleep = <DynRuntime as Runtime>::Sleep;
+
+/// A timeout around nothing, which a stage polls after the stages inside it.
+pub(super) type Limit<'a> = Timeout<'a, Pending<()>, DynRuntime>;
+
+#[inline]
+pub(super) fn poll_elapsed(limit: &mut Limit<'_>, cx: &mut Context<'_>) -> Poll<Elapsed> {
+    ready!(Pin::new(limit).poll(cx)).err().map_or(Poll::Pending, Poll::Ready)
+}
