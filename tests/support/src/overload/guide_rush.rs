@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use mtaio::ConfigError;
 use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter};
-use mtaio::policy::{BoxPolicy, CircuitBreaker, Policy, Retry};
+use mtaio::policy::{CircuitBreaker, Policy, Retry};
 use mtaio::time::timeout;
 use mtaio_sim::Sim;
 
@@ -45,7 +45,7 @@ pub async fn guide_rush(rt: &Sim, patience: Patience) -> Result<Timeline, Config
     Ok(GUIDE_RUSH.run(rt, call).await)
 }
 
-fn policy(rt: &Sim, patience: Patience) -> Result<BoxPolicy<Duration, Unavailable>, ConfigError> {
+fn policy(rt: &Sim, patience: Patience) -> Result<Policy<Unavailable>, ConfigError> {
     let mut concurrency = ConcurrencyLimiter::new(rt, 32)?;
     if let Patience::Caller(Some(max_wait)) = patience {
         concurrency = concurrency.max_wait(max_wait)?;
@@ -62,5 +62,5 @@ fn policy(rt: &Sim, patience: Patience) -> Result<BoxPolicy<Duration, Unavailabl
         .rate_limit(&rate)
         .timeout(SECOND)
         .build()?;
-    Ok(policy.boxed())
+    Ok(policy)
 }
