@@ -29,7 +29,7 @@ impl PriceClient {
         let settings = file.current();
         let policy = Policy::builder(rt).settings(settings.policy("prices")?, Always)?.build()?;
         let limiter = settings.rate_limit("prices")?.build(rt)?;
-        Ok(Self { file, policy: policy, limiter })
+        Ok(Self { file, policy, limiter })
     }
 
     /// Call this on SIGHUP. It does blocking I/O. For periodic checks, use `reload_every` instead.

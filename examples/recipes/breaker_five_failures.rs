@@ -3,21 +3,21 @@
 
 use std::time::Duration;
 
+use mtaio::ConfigError;
 use mtaio::policy::{CircuitBreaker, Policy};
 use mtaio_tokio::Tokio;
 
-fn policy(rt: &Tokio) -> anyhow::Result<Policy<anyhow::Error>> {
+fn policy(rt: &Tokio) -> Result<Policy<anyhow::Error>, ConfigError> {
     let breaker = CircuitBreaker::builder(rt)
         .window(5)
         .failure_rate(1.0)
         .open_for(Duration::from_secs(30))
         .probes(1)
         .build()?;
-    let policy = Policy::builder(rt)
+    Policy::builder(rt)
         .breaker(&breaker)
         .timeout(Duration::from_secs(10)) // Makes a call that hangs a failure.
-        .build()?;
-    Ok(policy)
+        .build()
 }
 
 #[tokio::main]

@@ -3,15 +3,15 @@
 
 use std::time::Duration;
 
+use mtaio::ConfigError;
 use mtaio::error::FlattenErr;
 use mtaio::policy::{Policy, UnlessPermanent};
 use mtaio_tokio::Tokio;
 
-fn supplier(rt: &Tokio) -> anyhow::Result<Policy<anyhow::Error>> {
+fn supplier(rt: &Tokio) -> Result<Policy<anyhow::Error>, ConfigError> {
     // Don't set `max_silence` if you drop calls routinely, such as a long poll in a `select!`. The
     // service would look as if it hung.
-    let policy = Policy::standard(rt, UnlessPermanent).max_silence(Duration::from_secs(10))?;
-    Ok(policy)
+    Policy::standard(rt, UnlessPermanent).max_silence(Duration::from_secs(10))
 }
 
 /// A server drops this future when its client disconnects.

@@ -6,11 +6,12 @@
 
 use std::time::Duration;
 
+use mtaio::ConfigError;
 use mtaio::error::FlattenErr;
 use mtaio::policy::{CircuitBreaker, Policy, Retry};
 use mtaio_tokio::Tokio;
 
-fn patient(rt: &Tokio, breaker: &CircuitBreaker) -> anyhow::Result<Policy<anyhow::Error>> {
+fn patient(rt: &Tokio, breaker: &CircuitBreaker) -> Result<Policy<anyhow::Error>, ConfigError> {
     let retry = Retry::builder()
         .unlimited_attempts()
         .unless_permanent()
@@ -22,12 +23,7 @@ fn patient(rt: &Tokio, breaker: &CircuitBreaker) -> anyhow::Result<Policy<anyhow
         // fails immediately if the breaker won't admit it in time.
         .wait_for_breaker()
         .build()?;
-    let policy = Policy::builder(rt)
-        .retry(retry)
-        .breaker(breaker)
-        .timeout(Duration::from_secs(10))
-        .build()?;
-    Ok(policy)
+    Policy::builder(rt).retry(retry).breaker(breaker).timeout(Duration::from_secs(10)).build()
 }
 
 #[tokio::main]

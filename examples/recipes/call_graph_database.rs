@@ -28,7 +28,7 @@ fn database_policy(
     let timeout = Some(limit.saturating_sub(Duration::from_millis(200)));
     let settings =
         PolicySettings { timeout, deadline: None, retry: None, ..PolicySettings::default() };
-    Ok(Policy::builder(rt).settings(&settings, UnlessPermanent)?.build()?)
+    Policy::builder(rt).settings(&settings, UnlessPermanent)?.build()
 }
 
 /// In a handler, write `policy.run(async |_| query().await).await.map_err(status)?`.

@@ -68,7 +68,7 @@ fn protect(
     let layers = ServiceBuilder::new()
         .layer(ReceiveDeadline::new(rt, limit)?.trust_callers())
         .layer(RejectLayer::new())
-        .layer(Policy::builder(rt).concurrency_limit(&permits).build()?.layer());
+        .layer(Policy::builder(rt).concurrency_limit(&permits).build()?.layer_once());
     Ok(router.layer(layers))
 }
 

@@ -19,7 +19,7 @@ impl Client {
         let retry = Retry::builder().max_attempts(3).unless_permanent().build()?;
         // If your callers wait 2 s, this leaves half of that for the next region.
         let policy = Policy::builder(rt).retry(retry).timeout(Duration::from_secs(1)).build()?;
-        Ok(Self { regions, policy: policy })
+        Ok(Self { regions, policy })
     }
 
     async fn price(&self) -> anyhow::Result<u32> {

@@ -64,5 +64,5 @@ fn verdict(status: &Status) -> Verdict {
 /// Make each call with `retries.run(async |_| stock.clone().reserve(order.clone()).await)`.
 fn retries(rt: &impl Runtime) -> Result<Policy<Status>, ConfigError> {
     let retry = Retry::builder().max_attempts(3).classify(verdict).build()?;
-    Ok(Policy::builder(rt).retry(retry).build()?)
+    Policy::builder(rt).retry(retry).build()
 }

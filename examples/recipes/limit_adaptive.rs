@@ -17,9 +17,9 @@ fn calls(rt: &impl Runtime) -> Result<Policy<Status>, ConfigError> {
         429 | 503 => Outcome::Overload,
         _ => Outcome::Ignore,
     });
-    let policy = Policy::builder(rt)
+    Policy::builder(rt)
         .deadline(Duration::from_secs(5))
         .limit(limit)
-        .timeout(Duration::from_secs(2));
-    Ok(policy.build()?)
+        .timeout(Duration::from_secs(2))
+        .build()
 }

@@ -22,14 +22,14 @@ fn hosts(rt: &impl Runtime) -> Result<Hosts, ConfigError> {
     let wait = Duration::from_millis(500);
     let overall = ConcurrencyLimiter::new(rt, 20)?.max_wait(wait)?;
     Hosts::builder(rt).build(move |rt, _host| {
-        let policy = Policy::builder(rt)
+        Policy::builder(rt)
             // The host's limit comes first, so that its backlog holds no shared permits.
             .concurrency_limit(&ConcurrencyLimiter::new(rt, 3)?.max_wait(wait)?)
             // Once open, it rejects that backlog too.
             .breaker(&CircuitBreaker::builder(rt).max_silence(Duration::from_secs(5)).build()?)
             .concurrency_limit(&overall)
-            .timeout(Duration::from_secs(5));
-        Ok(policy.build()?)
+            .timeout(Duration::from_secs(5))
+            .build()
     })
 }
 

@@ -14,12 +14,12 @@ use mtaio::{ConfigError, RetryAfter, Runtime};
 fn calls(rt: &impl Runtime) -> Result<Policy<RetryAfter>, ConfigError> {
     let rate =
         RateLimiter::new(rt, Rate::per_second(10)?, 10)?.max_wait(Duration::from_secs(20))?;
-    let policy = Policy::builder(rt)
+    Policy::builder(rt)
         .deadline(Duration::from_secs(30)) // Covers `max_wait` and an attempt.
         .retry(Retry::builder().only_retryable().build()?)
         .rate_limit(&rate)
         // The longest pause, well below `max_wait`.
         .pause_on_retry_after(&rate, Duration::from_secs(10))
-        .timeout(Duration::from_secs(5));
-    Ok(policy.build()?)
+        .timeout(Duration::from_secs(5))
+        .build()
 }

@@ -1,7 +1,4 @@
 // Counts and times a service's replies, and watches the policy that calls its supplier.
-//
-// `watch_policy` accepts only a policy from `Policy::standard` or from settings. For any other
-// policy, watch a `PolicyCounts`.
 
 use std::time::Duration;
 
@@ -27,7 +24,7 @@ impl Shop {
 
         let replies = registry.counters("http_replies_total", "HTTP replies.", ["status"])?;
         let latency = registry.histogram("http_reply_seconds", "Latency of a reply.")?;
-        Ok(Self { rt: rt.clone(), supplier: supplier, replies, latency })
+        Ok(Self { rt: rt.clone(), supplier, replies, latency })
     }
 
     async fn price(&self) -> anyhow::Result<u32> {

@@ -32,10 +32,11 @@ async fn ship(rt: &impl Runtime, lines: impl Stream<Item = Line> + Send) -> anyh
             .failure_rate(1.0)
             .open_for(Duration::from_secs(60))
             .probes(1);
-        let policy = Policy::builder(rt)
+        Policy::builder(rt)
             .retry(Retry::constant(Duration::from_secs(2)).give_up_if(is_rejection).build()?)
-            .breaker(&breaker.build()?);
-        Ok(policy.timeout(Duration::from_secs(5)).build()?)
+            .breaker(&breaker.build()?)
+            .timeout(Duration::from_secs(5))
+            .build()
     })?;
     let write = async move |lines: Vec<Line>| {
         policies.get(&lines[0].tenant)?.run(|_attempt| post(&lines)).await.flatten_err()

@@ -3,16 +3,17 @@
 
 use std::io;
 
-use mtaio::policy::{BoxPolicy, CircuitBreaker, Fallback, Policy, PolicyError};
-use mtaio::{ConfigError, Runtime};
+use mtaio::policy::{Fallback, Policy, PolicyError};
 
 async fn flat_rate(error: PolicyError<io::Error>) -> Result<u32, PolicyError<io::Error>> {
     if error.is_refused() { Ok(5) } else { Err(error) } // Only while the breaker rejects calls.
 }
 
-fn shipping(
-    rt: &impl Runtime,
-    breaker: &CircuitBreaker,
-) -> Result<BoxPolicy<u32, io::Error>, ConfigError> {
-    Ok(Policy::builder(rt).fallback(Fallback::with(flat_rate)).breaker(breaker).build()?.boxed())
+async fn shipping(carrier: &Policy<io::Error>) -> Result<u32, PolicyError<io::Error>> {
+    Fallback::with(flat_rate).run(carrier.run(|_attempt| fetch_rate())).await
+}
+
+/// Your request.
+async fn fetch_rate() -> io::Result<u32> {
+    Ok(8)
 }

@@ -6,17 +6,17 @@
 
 use std::{io, time::Duration};
 
+use mtaio::ConfigError;
 use mtaio::policy::{Hedge, Policy};
 use mtaio_tokio::Tokio;
 
 // Build it once, since its calls share the budget for extra calls. While the budget is empty, a
 // call that hangs gets no second call, so keep the timeout.
-fn policy(rt: &Tokio) -> anyhow::Result<Policy<io::Error>> {
-    let policy = Policy::builder(rt)
+fn policy(rt: &Tokio) -> Result<Policy<io::Error>, ConfigError> {
+    Policy::builder(rt)
         .hedge(Hedge::after(Duration::from_millis(50))?) // Goes inside a retry, if there is one.
         .timeout(Duration::from_secs(1)) // For each of the calls.
-        .build()?;
-    Ok(policy)
+        .build()
 }
 
 #[tokio::main]

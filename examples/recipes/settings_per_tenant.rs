@@ -29,9 +29,7 @@ fn section(
 
 fn tenants(rt: &impl Runtime, file: SettingsFile) -> Result<Tenants, ConfigError> {
     PerKey::builder(rt).build(move |rt, tenant| {
-        Ok(Policy::builder(rt)
-            .settings(&section(&file.current(), tenant)?, UnlessPermanent)?
-            .build()?)
+        Policy::builder(rt).settings(&section(&file.current(), tenant)?, UnlessPermanent)?.build()
     })
 }
 

@@ -71,7 +71,7 @@ fn router(rt: &impl Runtime, registry: &Registry, hosts: Vec<String>) -> anyhow:
     let metrics = MetricsLayer::new(&rt, registry, |_| "/chat")?.cover_bodies(registry)?;
     let app = App {
         providers,
-        policy: policy,
+        policy,
         streams: limiter(&rt, MAX_STREAMS)?,
         shares: PerKey::builder(&rt).build(move |rt, _| limiter(rt, MAX_STREAMS / 2))?,
         turns: PerKey::builder(&rt).build(move |rt, _| limiter(rt, 1))?,

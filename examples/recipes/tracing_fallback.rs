@@ -4,7 +4,7 @@
 //
 // It also needs the `tracing` crate.
 
-use mtaio::policy::{BoxPolicy, Fallback, Policy, PolicyError, PolicySettings, UnlessPermanent};
+use mtaio::policy::{Fallback, Policy, PolicyError, UnlessPermanent};
 use mtaio::{ConfigError, Runtime};
 
 async fn flat_rate(error: PolicyError<anyhow::Error>) -> Result<u32, PolicyError<anyhow::Error>> {
@@ -12,9 +12,13 @@ async fn flat_rate(error: PolicyError<anyhow::Error>) -> Result<u32, PolicyError
     Ok(5)
 }
 
-fn shipping(rt: &impl Runtime) -> Result<BoxPolicy<u32, anyhow::Error>, ConfigError> {
-    let policy = Policy::builder(rt)
-        .fallback(Fallback::with(flat_rate))
-        .settings(&PolicySettings::default(), UnlessPermanent)?;
-    Ok(policy.build()?.named("shipping")?.boxed())
+fn carrier(rt: &impl Runtime) -> Result<Policy<anyhow::Error>, ConfigError> {
+    Policy::standard(rt, UnlessPermanent).named("shipping")
+}
+
+/// Call it with `shipping(carrier.run(|_attempt| fetch_rate()))`.
+async fn shipping(
+    call: impl Future<Output = Result<u32, PolicyError<anyhow::Error>>>,
+) -> Result<u32, PolicyError<anyhow::Error>> {
+    Fallback::with(flat_rate).run(call).await
 }

@@ -82,7 +82,7 @@ impl<R: Runtime> Lookups<R> {
         let service = Arc::new(Service { rt: rt.clone(), tables, faults });
         Ok(Self {
             service,
-            policy: policy,
+            policy,
             counts,
             breaker,
             rate,

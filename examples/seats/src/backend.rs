@@ -92,8 +92,15 @@ impl Backend {
             .timeout(Duration::from_millis(100))
             .build()?
             .named("store")?;
-        let (store, policy, emitter) = (store.clone(), policy, emitter.clone());
-        Ok(Self { store, cache, policy, calls, breaker, counts, emitter })
+        Ok(Self {
+            store: store.clone(),
+            cache,
+            policy,
+            calls,
+            breaker,
+            counts,
+            emitter: emitter.clone(),
+        })
     }
 
     /// Returns the seats of an aircraft, or `None` if the store doesn't know it.
