@@ -39,10 +39,7 @@ impl Weather {
             .unlimited_attempts() // The deadline ends them.
             .give_up_if(|error: &io::Error| error.kind() == io::ErrorKind::NotFound)
             .build()?;
-        Ok(Self {
-            rt: DynRuntime::new(rt),
-            requests: Policy::builder(rt).retry(retry).build()?,
-        })
+        Ok(Self { rt: DynRuntime::new(rt), requests: Policy::builder(rt).retry(retry).build()? })
     }
 
     /// Returns the forecast for a city, or an error after `limit`.

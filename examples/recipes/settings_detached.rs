@@ -13,9 +13,8 @@ use mtaio_tokio::Tokio;
 
 fn prices(rt: &Tokio, path: PathBuf) -> anyhow::Result<Policy<anyhow::Error>> {
     let file = SettingsFile::open(path, |text| serde_json::from_str(text))?; // Or TOML, YAML, ..
-    let prices = Policy::builder(rt)
-        .settings(file.current().policy("prices")?, UnlessPermanent)?
-        .build()?;
+    let prices =
+        Policy::builder(rt).settings(file.current().policy("prices")?, UnlessPermanent)?.build()?;
 
     let period = Duration::from_secs(5);
     file.reload_every(rt, period, &[("prices", Arc::new(prices.clone()))], |error| {
