@@ -4,6 +4,8 @@
 
 #![allow(clippy::expect_used, reason = "a test may fail")]
 
+mod checker;
+
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -30,6 +32,22 @@ const CORE: Order = &[
     &["lease"],
     &["error"],
     &["guide", "__private"],
+];
+
+/// The modules inside `src/policy`.
+const POLICY: Order = &[
+    &["attempt", "error", "handle", "order", "progress"],
+    &["listener", "cost", "fallback", "batcher"],
+    &["holds"],
+    &["context"],
+    &["retry"],
+    &["breaker", "hedge", "limits"],
+    &["settings"],
+    &["stages"],
+    &["machine", "draft"],
+    &["policy"],
+    &["builder", "stream", "in_use", "watch"],
+    &["endpoints", "tower"],
 ];
 
 const JOBS: Order = &[
@@ -67,6 +85,11 @@ fn imports_go_one_way() {
 }
 
 #[test]
+fn imports_go_one_way_in_policy() {
+    check_files("src/policy", "mod.rs", policy_violations);
+}
+
+#[test]
 fn imports_go_one_way_in_jobs() {
     check_imports("jobs/src", JOBS);
 }
@@ -77,13 +100,22 @@ fn imports_go_one_way_in_redis() {
 }
 
 fn check_imports(folder: &str, order: Order) {
+    check_files(folder, "lib.rs", |within, source, names| violations(order, within, source, names));
+}
+
+/// Fails if `check` reports a file in `folder`. It gets the exports of the file `top`.
+fn check_files(
+    folder: &str,
+    top: &str,
+    check: impl Fn(&Path, &str, &BTreeMap<String, String>) -> Vec<String>,
+) {
     let root = workspace().join(folder);
-    let names = exports(&tokens(&read(&root.join("lib.rs"))));
+    let names = exports(&tokens(&read(&root.join(top))));
     let wrong: Vec<String> = rust_files(&root)
         .iter()
         .flat_map(|file| {
             let within = file.strip_prefix(&root).expect("`strip_prefix` should succeed");
-            violations(order, within, &read(file), &names)
+            check(within, &read(file), &names)
         })
         .collect();
     assert!(wrong.is_empty(), "\n{}", wrong.join("\n"));
@@ -372,6 +404,17 @@ fn violations(
     wrong
 }
 
+/// Like [`violations`], for the file at `within` in `src/policy`, which is checked as if it were a
+/// crate. Paths into other modules are left to [`CORE`].
+fn policy_violations(within: &Path, source: &str, names: &BTreeMap<String, String>) -> Vec<String> {
+    // A group stays, and is reported, since it could hide a path into `policy`.
+    let source = source
+        .replace("crate::", "outside::")
+        .replace("outside::policy::", "crate::")
+        .replace("outside::{", "crate::{");
+    violations(POLICY, within, &source, names)
+}
+
 /// The modules that the crate's root declares and that have no place in the order.
 fn unranked(order: Order, root: &[Token]) -> Vec<String> {
     let modules = root.windows(3).filter(|three| three[0].text == "mod" && three[2].text == ";");
@@ -445,130 +488,4 @@ fn rust_files(folder: &Path) -> Vec<PathBuf> {
 
 fn read(file: &Path) -> String {
     fs::read_to_string(file).unwrap_or_else(|error| panic!("{}: {error}", file.display()))
-}
-
-/// Tests of the checker itself.
-mod checker {
-    use super::*;
-
-    fn check(within: &str, source: &str) -> Vec<String> {
-        let root = "
-            pub use mtaio_runtime::{Runtime, Task};
-            pub use crate::cache::{TtlCache, layered::{Layered as LayeredCache}};
-            pub use self::config::ConfigError;
-        ";
-        violations(CORE, Path::new(within), source, &exports(&tokens(root)))
-    }
-
-    fn refused(within: &str, source: &str, complaint: &str) {
-        let found = check(within, source);
-        assert!(found.len() == 1 && found[0].contains(complaint), "{within}: {source}: {found:?}");
-    }
-
-    fn accepted(within: &str, source: &str) {
-        assert_eq!(check(within, source), [""; 0], "{within}: {source}");
-    }
-
-    #[test]
-    fn refuses_imports_in_the_wrong_direction() {
-        refused("time/timeout.rs", "use crate::queue::Queue;", "imports `queue`");
-        refused("queue/mod.rs", "pub use crate::executor::Thing;", "imports `executor`");
-        refused("config.rs", "use crate::time;", "imports `time`");
-        refused(
-            "cache/mod.rs",
-            "use {std::fmt, crate::{config, monitor::X}};",
-            "imports `monitor`",
-        );
-        refused("policy/mod.rs", "fn f() { crate::cache::get() }", "imports `cache`");
-        refused("policy/mod.rs", "type T = Vec<crate :: pipeline :: Stage>;", "imports `pipeline`");
-        refused("time/a/b.rs", "use super::super::super::event;", "imports `event`");
-        refused("time/mod.rs", "use super::event;", "imports `event`");
-        refused("time/mod.rs", "use {super::{event::X}};", "imports `event`");
-        refused("time/a.rs", "mod inner { use super::super::super::event; }", "imports `event`");
-        refused("limit/mod.rs", "use crate::error::Error;", "imports `error`");
-        refused("limit/mod.rs", "pub(in crate::policy) fn f() {}", "imports `policy`");
-        refused("limit/mod.rs", "macro_rules! m { () => { $crate::policy::x() } }", "`policy`");
-    }
-
-    #[test]
-    fn refuses_imports_between_neighbours() {
-        refused("event/mod.rs", "use crate::stream::X;", "imports its neighbour `stream`");
-        refused("callback.rs", "use crate::config::X;", "imports its neighbour `config`");
-    }
-
-    #[test]
-    fn refuses_imports_through_the_root() {
-        refused("limit/mod.rs", "use crate::TtlCache;", "imports `cache`");
-        refused("limit/mod.rs", "use crate::LayeredCache;", "imports `cache`");
-        refused("limit/mod.rs", "use crate::*;", "`crate::*`");
-    }
-
-    #[test]
-    fn refuses_a_module_without_rank() {
-        refused("misc/mod.rs", "", "`misc` has no place");
-        refused("time/mod.rs", "use crate::misc::X;", "`crate::misc` has no place");
-        refused(
-            "lib.rs",
-            "pub mod time;\npub(crate) mod misc;\nmod queue { }",
-            "`misc` has no place",
-        );
-    }
-
-    #[test]
-    fn finds_every_thread_local_and_no_other_static() {
-        let source = "
-            thread_local! { static A: &'static str = const { NAME }; pub static B: u8 = f(); }
-            static GLOBAL: u8 = 0; // thread_local!(static COMMENT: u8 = 0);
-            fn f() { std::thread_local!(static C: [u8; 1] = [0]); }
-        ";
-        assert_eq!(thread_locals(source), ["A", "B", "C"]);
-    }
-
-    #[test]
-    fn reports_the_line() {
-        let found = check("time/mod.rs", "// one\n\nuse crate::{\n    config,\n    cache,\n};\n");
-        assert_eq!(found, ["time/mod.rs:5: `time` imports `cache`, which is above it"]);
-    }
-
-    #[test]
-    fn accepts_imports_in_the_right_direction() {
-        accepted("queue/mod.rs", "use crate::{config::ConfigError, time::{self, Deadline}};");
-        accepted("error.rs", "use crate::monitor::X; use crate::{event, pipeline};");
-        accepted("time/a.rs", "use crate::time::b; use super::b; use super::super::config;");
-        accepted("time/a.rs", "mod inner { use super::super::b; use super::*; }");
-        accepted("time/mod.rs", "use crate::{ConfigError, Runtime};");
-        accepted("lib.rs", "mod time; pub use crate::monitor::Monitor; mod error;");
-        // The captures of a type are not an import.
-        let captures = "fn f<'a>() -> impl X + use<'a> { [1; 2]; g() }";
-        accepted("time/mod.rs", captures);
-        refused("time/mod.rs", &format!("{captures} use crate::cache;"), "`cache`");
-    }
-
-    #[test]
-    fn reads_code_only() {
-        accepted(
-            "time/mod.rs",
-            "// use crate::cache;\n//! [`X`](crate::cache::X)\n/// crate::cache",
-        );
-        accepted("time/mod.rs", "/* use /* crate::cache; */ crate::cache; */");
-        accepted("time/mod.rs", r#"const A: &str = "crate::cache \" crate::cache";"#);
-        accepted("time/mod.rs", r###"const A: &str = r##"crate::cache "# crate::cache"##;"###);
-        accepted("time/mod.rs", r##"const A: &[u8] = br#"crate::cache"#;"##);
-        // Code continues after a literal.
-        refused("time/mod.rs", r#"const A: char = '"'; use crate::cache; "#, "`cache`");
-        refused("time/mod.rs", r"const A: char = '\''; use crate::cache; ", "`cache`");
-        refused("time/mod.rs", "fn f<'a>(x: &'a u8) { crate::cache::f(x) }", "`cache`");
-        refused("time/mod.rs", r#"const A: &str = "\\"; use crate::cache; // ""#, "`cache`");
-        refused("time/mod.rs", r##"const A: &str = r"\"; use crate::cache; // ""##, "`cache`");
-        refused("time/mod.rs", "fn r#try() { crate::r#cache::f() }", "`cache`");
-    }
-
-    #[test]
-    fn finds_globs_that_are_exported() {
-        let lines = |source: &str| globs(&tokens(source));
-        assert_eq!(lines("pub use a::*;"), [1]);
-        assert_eq!(lines("\npub(crate) use a::{b, c::*};"), [2]);
-        assert_eq!(lines("pub use a::b; use c::*; const X: u8 = 2 * 3;"), [0; 0]);
-        assert_eq!(lines("// pub use a::*;\npub use a::{b as c};"), [0; 0]);
-    }
 }
