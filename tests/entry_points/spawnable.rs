@@ -140,16 +140,15 @@ async fn policies<R: Runtime>(rt: R) {
     let retry = Retry::constant(ms(1)).any_error().build().unwrap();
     let cache = Arc::new(TtlCache::<String, u32>::builder(100).ttl_jitter(0.1).build(&rt).unwrap());
     let plain = Policy::builder(&rt).retry(retry.clone()).timeout(LONG).build().unwrap();
-    let with_cache = Policy::builder(&rt).cache(&cache).retry(retry.clone()).build().unwrap();
     let hedge = Hedge::after(LONG).unwrap();
-    let state = (plain, with_cache, retry, hedge, Arc::new(Database(1)), rt.clone());
-    request(&rt, &state, |(plain, with_cache, retry, hedge, database, rt)| async move {
+    let state = (plain, cache, retry, hedge, Arc::new(Database(1)), rt.clone());
+    request(&rt, &state, |(plain, cache, retry, hedge, database, rt)| async move {
         let name = "ada".to_owned();
         let read = async |_: Attempt| database.read(&name).await;
         assert_eq!(plain.run(read).await.unwrap(), 4);
         assert_eq!(plain.run(|_| database.read(&name)).await.unwrap(), 4);
         assert_eq!(plain.run_once(read).await.unwrap(), 4);
-        assert_eq!(with_cache.run_for(&name, read).await.unwrap(), 4);
+        assert_eq!(cache.get_or_load(&name, || plain.run(read)).await.unwrap(), 4);
         assert_eq!(retry.run(&rt, read).await.unwrap(), 4);
         assert_eq!(hedge.run(&rt, read).await.unwrap(), 4);
         assert_eq!(hedge.run_once(&rt, read).await.unwrap(), 4);

@@ -305,7 +305,7 @@ fn the_other_server_layers_accept_a_covered_body() {
         let server = ServiceBuilder::new()
             .layer(RejectionText)
             .layer(RejectLayer::new())
-            .layer(Policy::builder(&rt).timeout(seconds(1)).build().unwrap().layer())
+            .layer(Policy::builder(&rt).timeout(seconds(1)).build().unwrap().layer_once())
             .layer(LimitLayer::concurrency(&rt, 1, |_| ()).unwrap().cover_bodies())
             .service_fn(async |_| io::Result::Ok(Response::new(String::from("hello"))));
         let _open = server.clone().oneshot(to("a")).await.unwrap();

@@ -93,7 +93,7 @@ async fn server_of_the_guide(rt: Tokio) {
         .layer(LimitLayer::rate(&rt, Rate::per_second(1).unwrap(), 1, |_| ()).unwrap())
         .layer(ReceiveDeadline::new(&rt, LONG).unwrap().trust_callers())
         .layer(RejectLayer::new())
-        .layer(Policy::builder(&rt).concurrency_limit(&concurrency).build().unwrap().layer())
+        .layer(Policy::builder(&rt).concurrency_limit(&concurrency).build().unwrap().layer_once())
         .service(service_fn(handle));
     assert_eq!(service.oneshot(request("/")).await.unwrap().status(), 200);
 }

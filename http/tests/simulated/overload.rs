@@ -80,17 +80,17 @@ impl Case {
         let (client, server) = if self.server_limits { (ample, limit) } else { (limit, ample) };
         let settings = self.client.clone();
         let client = ClientLayer::with_policy(rt, move |rt, _| {
-            let policy = Policy::builder(rt).settings_with(&settings, OnlyRetryable, |attempt| {
-                attempt.concurrency_limit(&client)
-            });
-            policy?.build()
+            Policy::builder(rt)
+                .settings(&settings, OnlyRetryable)?
+                .concurrency_limit(&client)
+                .build()
         });
         let client = client.unwrap();
         let layers = ServiceBuilder::new()
             .layer(SendDeadline::new(rt))
             .layer(ReceiveDeadline::new(rt, self.traffic.service.mean * 8).unwrap().trust_callers())
             .layer(RejectLayer::new())
-            .layer(Policy::builder(rt).concurrency_limit(&server).build().unwrap().layer());
+            .layer(Policy::builder(rt).concurrency_limit(&server).build().unwrap().layer_once());
 
         let call = |remote: Remote| {
             let handler = service_fn(move |_: Request<Body>| handle(remote.clone()));

@@ -116,7 +116,7 @@ fn errors_of_a_policy_become_responses() {
         let limit = ConcurrencyLimiter::new(&rt, 1).unwrap().max_waiting(0);
         let policy =
             Policy::builder(&rt).concurrency_limit(&limit).breaker(&breaker).timeout(ms(100));
-        let policy = policy.build().unwrap().layer();
+        let policy = policy.build().unwrap().layer_once();
         let ask = async |reject: RejectLayer, request: Request<()>| {
             let service =
                 ServiceBuilder::new().layer(RejectionText).layer(reject).layer(policy.clone());
@@ -252,7 +252,7 @@ fn each_request_is_counted_once_and_gives_its_permits_back() {
             .layer(LimitLayer::concurrency(&rt, 1, client).unwrap())
             .layer(ReceiveDeadline::new(&rt, ms(500)).unwrap().trust_callers())
             .layer(RejectLayer::new())
-            .layer(Policy::builder(&rt).concurrency_limit(&at_once).build().unwrap().layer());
+            .layer(Policy::builder(&rt).concurrency_limit(&at_once).build().unwrap().layer_once());
         let clock = rt.clone();
         let service = service.service_fn(move |request: Request<()>| {
             let pause = clock.sleep(ms(100));

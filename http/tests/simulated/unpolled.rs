@@ -54,7 +54,7 @@ fn server_layers() {
             let policy = Policy::builder(&rt)
                 .concurrency_limit(&ConcurrencyLimiter::new(&rt, 4).unwrap())
                 .rate_limit(&RateLimiter::new(&rt, rate, 1).unwrap());
-            policy.build().unwrap().layer().layer(server())
+            policy.build().unwrap().layer_once().layer(server())
         };
         let by_key = async || {
             let limiter = KeyedRateLimiter::<u32>::new(&rt, rate, 1).unwrap();

@@ -12,7 +12,7 @@ use futures_util::{Stream, StreamExt, TryStreamExt};
 use http::{StatusCode, Version};
 use http_body_util::BodyExt;
 use mtaio::limit::ConcurrencyLimiter;
-use mtaio::policy::{BoxPolicy, Cost, Endpoints, Policy, PolicyError, PolicyStream, Retry};
+use mtaio::policy::{Cost, Endpoints, Policy, PolicyError, Retry};
 use mtaio::{CancellationToken, RuntimeExt};
 use mtaio_http::server::LimitLayer;
 use mtaio_hyper::{Client, Server};
@@ -50,7 +50,7 @@ impl Provider {
 #[derive(Clone)]
 struct Gateway {
     providers: Endpoints<Provider>,
-    policy: BoxPolicy<PolicyStream<'static, String, Overloaded>, Overloaded>,
+    policy: Policy<Overloaded>,
     calls: Arc<AtomicU32>,
 }
 
@@ -74,7 +74,7 @@ async fn a_handler_returns_a_stream_as_server_sent_events(rt: impl Network) -> a
     let policy = Policy::builder(&rt)
         .retry(Retry::builder().any_error().build()?)
         .concurrency_limit(&permits);
-    let policy = policy.idle_timeout(secs(600)).build()?.boxed();
+    let policy = policy.idle_timeout(secs(600)).build()?;
     let gateway = Gateway { providers: providers.clone(), policy, calls: Arc::default() };
     let limit = LimitLayer::concurrency(&rt, 2, |_| ())?.cover_bodies();
     let router = Router::new().route("/{prompt}", get(chat)).with_state(gateway.clone());

@@ -179,14 +179,8 @@ fn custom_classifiers_blame_the_host_for_a_post_that_is_not_retried() {
         let classify =
             |error: &AppError| if error.is_retryable() { Verdict::Again } else { Verdict::Stop };
         let retries = [
-            Policy::builder(&host)
-                .retry(Retry::builder().classify(classify).build()?)
-                .build()?
-                .boxed(),
-            Policy::builder(&host)
-                .retry(Retry::builder().only_retryable().build()?)
-                .build()?
-                .boxed(),
+            Policy::builder(&host).retry(Retry::builder().classify(classify).build()?).build()?,
+            Policy::builder(&host).retry(Retry::builder().only_retryable().build()?).build()?,
         ];
         for policy in &retries {
             let endpoints = Endpoints::in_order(["http://eu/", "http://us/"]).build(&host)?;

@@ -18,7 +18,7 @@ use mtaio_http::ClientLayer;
 use mtaio_http::client::ClientError;
 use mtaio_hyper::{Client, RequestError, Server};
 use mtaio_sim::net::{Host, Net};
-use tower::{Layer, ServiceExt, service_fn};
+use tower::{Layer, Service, ServiceExt, service_fn};
 
 use crate::common::*;
 
@@ -223,7 +223,6 @@ fn a_lost_post_is_not_retryable_after_a_predicate_has_returned_or_panicked() {
     });
 }
 
-/// `Oneshot` names the service's future, so the compiler must see through the boxed error's lifetime.
 #[test]
 fn a_breaker_layer_around_a_boxed_error_can_be_spawned() {
     async fn find(_: u32) -> Result<(), BoxError> {
@@ -232,8 +231,10 @@ fn a_breaker_layer_around_a_boxed_error_can_be_spawned() {
 
     mtaio_sim::Sim::run(0, async |rt| {
         let breaker = CircuitBreaker::builder(&rt).build().unwrap();
-        let service = mtaio::policy::tower::breaker(&breaker).layer(service_fn(find));
-        rt.spawn(async move { service.oneshot(7).await.unwrap_err() }).await.unwrap();
+        let policy = Policy::builder(&rt).breaker(&breaker).build().unwrap();
+        let mut service = policy.layer().layer(service_fn(find));
+        let call = async move { service.ready().await.unwrap().call(7).await.unwrap_err() };
+        rt.spawn(call).await.unwrap();
         assert_eq!((breaker.stats().calls, breaker.stats().failures), (1, 0));
     });
 }

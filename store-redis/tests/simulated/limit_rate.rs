@@ -412,7 +412,7 @@ fn a_policy_is_in_use_while_only_its_own_limiter_knows_of_a_pause() {
     explore(|rt| async move {
         let client = Client::new(&rt);
         let limiter = builder(&client, 1, 5).fallback(Fallback::Admit).build(&rt).unwrap();
-        let policy = Policy::builder(&rt).rate_limit(&limiter);
+        let policy = Policy::<mtaio::RetryAfter>::builder(&rt).rate_limit(&limiter);
         let policy = policy.pause_on_retry_after(&limiter, ms(60_000)).build().unwrap();
         client.set(Condition::Gone);
         limiter.pause_until(rt.now() + ms(30_000));

@@ -51,7 +51,6 @@ const OTHERS: &[(&str, &str)] = &[
     ("monitor::Registry::histogram_with", "bounds"),
     ("monitor::Registry::histograms", "bounds"),
     ("monitor::Registry::register", "name"),
-    ("policy::tower::limit", "weight"),
     ("stream::retry_stream", "factor"),
     ("cache::TtlCache::apply", "capacity"),
     ("cache::LayeredCache::apply", "local_capacity"),
@@ -62,6 +61,7 @@ const OTHERS: &[(&str, &str)] = &[
     ("settings::ServiceSettings::adaptive_rate_limit", "adaptive_rate_limits"),
     ("settings::ServiceSettings::apply", "window_limits"),
     ("settings::Reload::prepare", "window_limits"),
+    ("settings::PolicyLayer::prepare", "policies"),
     ("settings::ServiceSettings::cache", "caches"),
     ("settings::SettingsFile::cache", "caches"),
     ("settings::ServiceSettings::layered_cache", "layered_caches"),
@@ -174,6 +174,9 @@ fn signatures() -> BTreeMap<String, Signature> {
             continue;
         }
         read(&home(&within), &tokens(&text), &mut known);
+    }
+    if !cfg!(feature = "tower") {
+        known.remove("settings::PolicyLayer::prepare");
     }
     known
 }

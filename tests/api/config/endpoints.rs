@@ -1,5 +1,6 @@
 use std::time::Duration;
 
+use mtaio::RetryAfter;
 use mtaio::limit::{MAX_PAUSE, Rate, RateLimiter};
 use mtaio::policy::{BreakerSettings, Endpoints, Policy, Retry, Verdict};
 use mtaio_sim::Sim;
@@ -49,7 +50,7 @@ pub(crate) fn refuse(rt: &Sim, table: &mut Table) {
     });
     let rate = RateLimiter::new(rt, Rate::per_second(1).unwrap(), 1).unwrap();
     let (of, field) = ("policy::Builder::pause_on_retry_after", "pause_on_retry_after");
-    let pause = |max| Policy::builder(rt).pause_on_retry_after(&rate, max);
+    let pause = |max| Policy::<RetryAfter>::builder(rt).pause_on_retry_after(&rate, max);
     table.each(of, field, pauses, PAUSE, |max| pause(max).build());
     let outside = pause(MAX_PAUSE).retry(Retry::builder().any_error().build().unwrap()).build();
     table.refused(

@@ -183,11 +183,11 @@ fn collectors(rt: &Sim, table: &mut Table) {
     let series = "mtaio_pipeline_close_errors_total{name=\"rows\"}";
     let twice = all.watch_pipeline("rows", &rows);
     table.refused("monitor::Registry::watch_pipeline", "name", series, once, twice);
-    let bare = all.watch_policy("bare", &mtaio::policy::Policy::builder(rt).build().unwrap());
-    let allowed = "one from `Policy::standard`, or with one `settings`; \
-        give any other a `PolicyCounts` as its `listener`, and `watch` that";
-    let value = "one without `settings`";
-    table.refused("monitor::Registry::watch_policy", "policy", value, allowed, bare);
+    let bare = mtaio::policy::Policy::<()>::builder(rt).build().unwrap();
+    all.watch_policy("bare", &bare).unwrap();
+    let series = "mtaio_policy_attempts_total{name=\"bare\"}";
+    let twice = all.watch_policy("bare", &bare);
+    table.refused("monitor::Registry::watch_policy", "name", series, once, twice);
     all.watch_itself("it").unwrap();
     let series = "mtaio_registry_collectors{name=\"it\"}";
     table.refused("monitor::Registry::watch_itself", "name", series, once, all.watch_itself("it"));

@@ -156,36 +156,34 @@ fn others(rt: &Sim, table: &mut Table) {
 /// Other tests cover the order of stages.
 fn policies(rt: &Sim, table: &mut Table) {
     table.period("policy::Builder::deadline", "deadline", |d| {
-        Policy::builder(rt).deadline(d).build()
+        Policy::<()>::builder(rt).deadline(d).build()
     });
-    table.period("policy::Builder::timeout", "timeout", |d| Policy::builder(rt).timeout(d).build());
+    table.period("policy::Builder::timeout", "timeout", |d| {
+        Policy::<()>::builder(rt).timeout(d).build()
+    });
     table.period("policy::Builder::idle_timeout", "idle_timeout", |d| {
-        Policy::builder(rt).idle_timeout(d).build()
+        Policy::<()>::builder(rt).idle_timeout(d).build()
     });
-    table.period("policy::Builder::build", "timeout", |d| Policy::builder(rt).timeout(d).build());
+    table.period("policy::Builder::build", "timeout", |d| {
+        Policy::<()>::builder(rt).timeout(d).build()
+    });
     let retry = RetrySettings { max_attempts: 0, ..RetrySettings::default() };
     let settings = PolicySettings { retry: Some(retry), ..PolicySettings::default() };
-    let refused = Policy::builder(rt).settings(&settings, Always);
+    let refused = Policy::<()>::builder(rt).settings(&settings, Always);
     table.refused("policy::Builder::settings", "settings", "retry.max_attempts = 0", SOME, refused);
-    let refused = Policy::builder(rt).settings_with(&settings, Always, |attempt| attempt);
-    let of = "policy::Builder::settings_with";
-    table.refused(of, "settings", "retry.max_attempts = 0", SOME, refused);
-    let in_use = Policy::builder(rt).settings(&PolicySettings::default(), Always).unwrap();
+    let in_use = Policy::<()>::builder(rt).settings(&PolicySettings::default(), Always).unwrap();
     let in_use = in_use.build().unwrap();
     let of = "policy::Policy::max_silence";
     table.period(of, "max_silence", |limit| in_use.clone().max_silence(limit));
-    let custom = Policy::builder(rt).build().unwrap().max_silence(Duration::from_secs(1));
+    let custom = Policy::<()>::builder(rt).build().unwrap().max_silence(Duration::from_secs(1));
     let expected = "one that was built with `standard` or `settings`";
     table.refused(of, "max_silence", "a policy with other stages", expected, custom);
-    let renamed = Policy::standard(rt, Always).named("stock").unwrap().named("prices");
+    let renamed = Policy::<()>::standard(rt, Always).named("stock").unwrap().named("prices");
     let value = r#""prices" for a policy that is named "stock""#;
     let expected = "the name that the policy and its clones already have";
     table.refused("policy::Policy::named", "name", value, expected, renamed);
     let of = "policy::Policy::apply";
     table.refused(of, "settings", "retry.max_attempts = 0", SOME, in_use.apply(&settings));
-    // A private type.
-    let refused = in_use.boxed::<(), ()>().apply(&settings);
-    table.refused("policy::Shared::take", "settings", "retry.max_attempts = 0", SOME, refused);
     table.each("policy::CircuitBreaker::apply", "probes", [0_u32], CALLS, |probes| {
         let breaker = CircuitBreaker::builder(rt).build().unwrap();
         breaker.apply(&BreakerSettings { probes, ..BreakerSettings::default() })
@@ -198,24 +196,24 @@ fn policies(rt: &Sim, table: &mut Table) {
     table.each("time::Jitter::from_str", "jitter", ["some"], names, str::parse::<Jitter>);
     let limiter = ConcurrencyLimiter::new(rt, 8).unwrap();
     table.each("policy::Limit::weight", "weight", [0_u32], SOME, |n| {
-        Policy::builder(rt).limit(Limit::new(&limiter).weight(n)).build()
+        Policy::<()>::builder(rt).limit(Limit::new(&limiter).weight(n)).build()
     });
 }
 
 #[cfg(feature = "tower")]
 fn layers(rt: &Sim, table: &mut Table) {
-    use mtaio::policy::tower;
+    use mtaio::settings::{Reload, ServiceSettings};
 
-    table.period("policy::tower::deadline", "deadline", |d| tower::deadline(rt, d));
-    table.period("policy::tower::timeout", "timeout", |d| tower::timeout(rt, d));
     let budget = BudgetSettings { ratio: 0.0, ..BudgetSettings::default() };
     let settings = PolicySettings { budget: Some(budget), ..PolicySettings::default() };
-    let layer = Policy::builder(rt).settings(&PolicySettings::default(), Always).unwrap();
-    let refused = layer.build().unwrap().layer().apply(&settings);
+    let layer = Policy::<()>::builder(rt).settings(&PolicySettings::default(), Always).unwrap();
+    let layer = layer.build().unwrap().layer();
+    let refused = layer.apply(&settings);
     let of = "policy::tower::PolicyLayer::apply";
     table.refused(of, "settings", "budget.ratio = 0", "0.001 to 10", refused);
-    let limiter = ConcurrencyLimiter::new(rt, 8).unwrap();
-    table.each("policy::tower::limit", "weight", [0_u32], SOME, |n| {
-        tower::limit(Limit::new(&limiter).weight(n))
-    });
+
+    let none = ServiceSettings::default();
+    let refused = layer.prepare(&none, &none, "x").map(drop);
+    let of = "settings::PolicyLayer::prepare";
+    table.refused(of, "policies", "no `x`", "settings of that name", refused);
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use futures::stream;
 use mtaio::TtlCache;
 use mtaio::cache::{DistributedCache, LayeredCache, MemoryNode};
-use mtaio::limit::{KeyedRateLimiter, Rate, RateLimiter};
+use mtaio::limit::{Rate, RateLimiter};
 use mtaio::pipeline::pipeline;
 use mtaio::policy::{Endpoints, Fallback, Hedge, Policy, PolicySettings, UnlessPermanent};
 use mtaio_tokio::CurrentTokio;
@@ -42,22 +42,12 @@ fn futures_of_policies_keep_their_auto_traits() {
     assert_impl!(timeout.run(run), Send, UnwindSafe, RefUnwindSafe);
     assert_impl!(timeout.run_stream(open), Send);
 
-    let optional = Policy::builder(&rt).stage(Some(Fallback::value(1))).build().unwrap();
-    assert_impl!(optional.run(run), Send, Sync, UnwindSafe, RefUnwindSafe);
-
-    let fallback = Policy::builder(&rt).fallback(Fallback::value(1)).build().unwrap();
-    assert_impl!(fallback.run(run), Send, Sync, UnwindSafe, RefUnwindSafe);
-
     let hedge = Policy::builder(&rt).hedge(Hedge::after(SECOND).unwrap()).build().unwrap();
     assert_impl!(hedge.run(run), Send, UnwindSafe, RefUnwindSafe);
 
     let limiter = RateLimiter::new(&rt, rate, 1).unwrap();
     let limited = Policy::builder(&rt).rate_limit(&limiter).build().unwrap();
     assert_impl!(limited.run(run), Send, UnwindSafe, RefUnwindSafe);
-
-    let limiter = KeyedRateLimiter::<u32>::new(&rt, rate, 1).unwrap();
-    let keyed = Policy::builder(&rt).rate_limit_by_key(&limiter).build().unwrap();
-    assert_impl!(keyed.run_for(&1, run), Send, Sync, UnwindSafe, RefUnwindSafe);
 
     let settings = Policy::builder(&rt).settings(&PolicySettings::default(), UnlessPermanent);
     let settings = settings.unwrap().build().unwrap();
@@ -66,6 +56,9 @@ fn futures_of_policies_keep_their_auto_traits() {
     let plain = Policy::builder(&rt).build().unwrap();
     assert_impl!(plain.run(run), Send, Sync, UnwindSafe, RefUnwindSafe);
     assert_impl!(plain.run_stream(open), Send);
+
+    let fallback = Fallback::value(1);
+    assert_impl!(fallback.run(plain.run(run)), Send, Sync, UnwindSafe, RefUnwindSafe);
 
     let hosts = Endpoints::in_order([1]).build(&rt).unwrap();
     assert_impl!(hosts.run(&plain, |_, attempt| run(attempt)), Send);

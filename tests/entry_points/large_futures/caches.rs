@@ -18,8 +18,8 @@ async fn get_or_load(rt: Tokio) {
 
 async fn get_or_load_many(rt: Tokio) {
     let cache = TtlCache::<u32, u32>::new(&rt, 9).unwrap();
-    let policy = default_policy::<Vec<(u32, u32)>, _>(&rt);
-    cache.get_or_load_many(&[1], |_| policy.run(|_| call())).await.unwrap();
+    let policy = default_policy(&rt);
+    cache.get_or_load_many(&[1], |_| policy.run(|_| call::<Vec<(u32, u32)>>())).await.unwrap();
 }
 
 /// Loads a key, and then reloads it once it has expired.
@@ -72,8 +72,11 @@ async fn layered_get_or_load(rt: Tokio) {
 }
 
 async fn layered_get_or_load_many(rt: Tokio) {
-    let policy = default_policy::<Vec<(u32, u32)>, _>(&rt);
-    layered(&rt).get_or_load_many(&[1], |_| policy.run(|_| call())).await.unwrap();
+    let policy = default_policy(&rt);
+    layered(&rt)
+        .get_or_load_many(&[1], |_| policy.run(|_| call::<Vec<(u32, u32)>>()))
+        .await
+        .unwrap();
 }
 
 /// In the simulator, because shared values expire by the wall clock, which tokio doesn't pause.

@@ -18,7 +18,7 @@ mod tower;
 use std::time::Duration;
 
 use mtaio::Runtime;
-use mtaio::policy::{Attempt, Policy, PolicySettings, Stage, UnlessPermanent};
+use mtaio::policy::{Attempt, Policy, PolicySettings, UnlessPermanent};
 use mtaio_test::stack::large;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -34,9 +34,7 @@ fn flaky(attempt: Attempt) -> impl Future<Output = anyhow::Result<u32>> {
 }
 
 /// The policy that the guide recommends.
-fn default_policy<T: Send, R: Runtime>(
-    rt: &R,
-) -> Policy<impl Stage<T, anyhow::Error> + Clone + use<T, R>> {
+fn default_policy(rt: &impl Runtime) -> Policy<anyhow::Error> {
     let policy = Policy::builder(rt).settings(&PolicySettings::default(), UnlessPermanent);
     policy.unwrap().build().unwrap()
 }

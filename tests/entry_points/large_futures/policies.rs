@@ -6,23 +6,17 @@ use futures::{StreamExt as _, stream};
 use mtaio::TtlCache;
 use mtaio::keyed::Debouncer;
 use mtaio::limit::{ConcurrencyLimiter, KeyedRateLimiter, Rate, RateLimiter};
-use mtaio::policy::{Again, Batcher, CircuitBreaker, Cost, Endpoints, Fallback, Hedge, Policy};
-use mtaio::policy::{Always, PolicyError, PolicySettings, Retry, Stage, Verdict};
+use mtaio::policy::{Always, PolicyError, PolicySettings, Retry, Verdict};
+use mtaio::policy::{Batcher, CircuitBreaker, Cost, Endpoints, Fallback, Hedge, Policy};
 use mtaio::queue::BatchWriter;
 use mtaio_test::on_a_small_stack;
 use mtaio_test::stack::{Tokio, large, runs};
 
 use super::{MINUTE, call, default_policy, flaky};
 
-/// A policy with every kind of stage that needs no key.
-pub(super) fn full_policy<T>(
-    rt: &Tokio,
-) -> Policy<impl Stage<T, anyhow::Error, Calls = Again> + Clone + use<T>>
-where
-    T: Default + Clone + Send + Sync,
-{
+/// A policy with every kind of stage.
+pub(super) fn full_policy(rt: &Tokio) -> Policy<anyhow::Error> {
     Policy::builder(rt)
-        .fallback(Fallback::value(T::default()))
         .deadline(MINUTE * 9)
         .retry(Retry::builder().any_error().build().unwrap())
         .hedge(Hedge::after(MINUTE).unwrap())
@@ -46,35 +40,29 @@ async fn wrap(rt: Tokio) {
     default_policy(&rt).wrap(|()| call::<u32>())(()).await.unwrap();
 }
 
-async fn boxed_policy(rt: Tokio) {
-    default_policy(&rt).boxed().run(flaky).await.unwrap();
-}
-
-async fn dyn_policy(rt: Tokio) {
-    default_policy(&rt).run(flaky).await.unwrap();
-}
-
 async fn every_stage(rt: Tokio) {
-    full_policy(&rt).run(flaky).await.unwrap();
+    Fallback::value(0).run(full_policy(&rt).run(flaky)).await.unwrap();
     assert_eq!(runs(), 2);
 }
 
-async fn keyed_stages(rt: Tokio) {
+async fn behind_a_cache_and_a_keyed_limiter(rt: Tokio) {
     let cache = Arc::new(TtlCache::<u32, u32>::new(&rt, 9).unwrap());
     let rate = KeyedRateLimiter::<u32>::new(&rt, Rate::per_second(9).unwrap(), 9).unwrap();
-    let policy =
-        Policy::builder(&rt).cache(&cache).retry(Retry::builder().any_error().build().unwrap());
-    let policy = policy.rate_limit_by_key(&rate).timeout(MINUTE).build().unwrap();
-    policy.run_for(&1, |_| large(Ok::<u32, String>(0))).await.unwrap();
+    let policy = Policy::builder(&rt).retry(Retry::builder().any_error().build().unwrap());
+    let policy = policy.timeout(MINUTE).build().unwrap();
+    let load = || async {
+        rate.acquire(&1).await.unwrap();
+        policy.run(|_| large(Ok::<u32, String>(0))).await
+    };
+    cache.get_or_load(&1, load).await.unwrap();
 }
 
 async fn metered_stages(rt: Tokio) {
     let tokens = RateLimiter::new(&rt, Rate::per_second(9).unwrap(), 9).unwrap();
-    let policy = Policy::builder(&rt).settings_with(&PolicySettings::default(), Always, |inner| {
-        let verdict = |_: &anyhow::Error| Verdict::Again;
-        inner.pause_on_retry_after_with(&tokens, MINUTE, verdict).cost_limit(&tokens)
-    });
-    policy.unwrap().build().unwrap().with_cost(&Cost::new(1)).run(flaky).await.unwrap();
+    let verdict = |_: &anyhow::Error| Verdict::Again;
+    let policy = Policy::builder(&rt).settings(&PolicySettings::default(), Always).unwrap();
+    let policy = policy.pause_on_retry_after_with(&tokens, MINUTE, verdict).cost_limit(&tokens);
+    policy.build().unwrap().with_cost(&Cost::new(1)).run(flaky).await.unwrap();
 }
 
 async fn stream_opening(rt: Tokio) {
@@ -127,8 +115,8 @@ async fn fallback_wrap(_: Tokio) {
 
 async fn fallback_function(rt: Tokio) {
     let fallback = Fallback::with(|_: PolicyError<()>| large(Ok(())));
-    let policy = Policy::builder(&rt).fallback(fallback).timeout(MINUTE).build().unwrap();
-    policy.run(|_| large(Err(()))).await.unwrap();
+    let policy = Policy::builder(&rt).timeout(MINUTE).build().unwrap();
+    fallback.run(policy.run(|_| large(Err(())))).await.unwrap();
     assert_eq!(runs(), 2);
 }
 
@@ -183,10 +171,8 @@ on_a_small_stack!(
     run,
     run_local,
     wrap,
-    boxed_policy,
-    dyn_policy,
     every_stage,
-    keyed_stages,
+    behind_a_cache_and_a_keyed_limiter,
     metered_stages,
     stream_opening,
     stream_items,

@@ -49,7 +49,9 @@ async fn every_stage(rt: Tokio) {
 async fn policy_without_retries(rt: Tokio) {
     let limiter = ConcurrencyLimiter::new(&rt, 1).unwrap();
     let policy = Policy::builder(&rt).deadline(MINUTE * 2).concurrency_limit(&limiter);
-    send(policy.timeout(MINUTE).build().unwrap().layer().layer(ServiceFn(|| large(Ok(0))))).await;
+    let policy = policy.timeout(MINUTE).build().unwrap();
+    send(policy.clone().layer().layer(ServiceFn(|| large(Ok(0))))).await;
+    send(policy.layer_once().layer(ServiceFn(|| large(Ok(0))))).await;
 }
 
 async fn rate_limit_by_key(rt: Tokio) {

@@ -97,8 +97,8 @@ macro_rules! retry {
         &|| {
             let retry = Retry::builder().$method($($argument)?).build().unwrap();
             let breaker = CircuitBreaker::builder(&rt()).build().unwrap();
-            let builder = Policy::builder(&rt()).retry(retry).breaker(&breaker).timeout(SECOND);
-            builder.build().unwrap().into_dyn::<$error>()
+            let builder = Policy::<$error>::builder(&rt()).retry(retry).breaker(&breaker).timeout(SECOND);
+            builder.build().unwrap()
         }
     };
 }
@@ -107,14 +107,14 @@ macro_rules! retry {
 async fn a_whole_policy_neither_retries_nor_counts_a_permanent_error() {
     macro_rules! check {
         ($error:ty, $classifier:expr, $expected:expr) => {
-            let standard = || Policy::standard(&rt(), $classifier).into_dyn::<$error>();
+            let standard = || Policy::<$error>::standard(&rt(), $classifier);
             assert_eq!(retried(&standard).await, $expected);
             assert_eq!(opening_the_breaker(&standard).await, $expected);
 
             let from_settings = || {
-                let builder = Policy::builder(&rt());
+                let builder = Policy::<$error>::builder(&rt());
                 let builder = builder.settings(&PolicySettings::default(), $classifier).unwrap();
-                builder.build().unwrap().into_dyn::<$error>()
+                builder.build().unwrap()
             };
             assert_eq!(retried(&from_settings).await, $expected);
             assert_eq!(opening_the_breaker(&from_settings).await, $expected);
@@ -153,8 +153,8 @@ async fn a_breaker_without_a_retry_ignores_a_permanent_error() {
         ($error:ty, $method:ident($($predicate:expr)?), $expected:expr) => {
             let policy = || {
                 let breaker = CircuitBreaker::builder(&rt()).build().unwrap();
-                let builder = Policy::builder(&rt()).$method(&breaker $(, $predicate)?);
-                builder.timeout(SECOND).build().unwrap().into_dyn::<$error>()
+                let builder = Policy::<$error>::builder(&rt()).$method(&breaker $(, $predicate)?);
+                builder.timeout(SECOND).build().unwrap()
             };
             assert_eq!(opening_the_breaker(&policy).await, $expected);
         };
@@ -183,7 +183,7 @@ fn a_job_is_retried_unless_its_error_is_a_give_up() {
 
 #[tokio::test(start_paused = true)]
 async fn anyhow_hides_an_implementation_of_retryable() {
-    let policy = Policy::standard(&rt(), UnlessPermanent).into_dyn::<anyhow::Error>();
+    let policy = Policy::<anyhow::Error>::standard(&rt(), UnlessPermanent);
     let hidden = async |_attempt| Err::<(), _>(ApiError::NotFound.into());
     assert_eq!(policy.run(hidden).await.unwrap_err().attempts(), 3);
 }

@@ -25,7 +25,7 @@ impl Client {
         let regions = Endpoints::in_order([EU.0, US.0]).build(rt)?;
         let retry = Retry::builder().unless_permanent().build()?;
         let policy = Policy::builder(rt).retry(retry).timeout(SECOND).build()?;
-        Ok(Self { regions, policy: policy })
+        Ok(Self { regions, policy })
     }
 
     /// The recipe, with another `start` and `timeout`.

@@ -48,15 +48,17 @@ fn openings(wait: Wait, configure: impl Fn(RateLimiter) -> RateLimiter) -> u64 {
     Sim::run(0, async |rt| {
         let limiter = configure(RateLimiter::new(&rt, Rate::per_second(2).unwrap(), 1).unwrap());
         let breaker = CircuitBreaker::builder(&rt).build().unwrap();
-        let builder = Policy::builder(&rt).breaker(&breaker).timeout(SECOND);
 
         let results = match wait {
             Wait::AsStage => {
-                let policy = builder.rate_limit(&limiter).build().unwrap();
+                // Only a deadline covers the wait for a limiter stage.
+                let builder = Policy::builder(&rt).deadline(SECOND).breaker(&breaker);
+                let policy = builder.rate_limit(&limiter).timeout(SECOND).build().unwrap();
                 join_all((0..50).map(|_| policy.run(async |_| anyhow::Ok(())))).await
             }
             Wait::InCall => {
-                let policy = builder.build().unwrap();
+                let policy =
+                    Policy::builder(&rt).breaker(&breaker).timeout(SECOND).build().unwrap();
                 let call = async |_| anyhow::Ok(limiter.acquire().await?);
                 join_all((0..50).map(|_| policy.run(call))).await
             }

@@ -105,12 +105,12 @@ async fn an_overload_of_the_shared_permits_is_shed_too() {
 async fn callers_without_a_timeout_get_a_backlog_of_100_per_host() {
     let overall = ConcurrencyLimiter::new(&StrictTokio, 20).unwrap();
     let hosts = Hosts::builder(&StrictTokio).build(move |rt, _host| {
-        let policy = Policy::builder(rt)
+        Policy::builder(rt)
             .concurrency_limit(&ConcurrencyLimiter::new(rt, 3)?.max_waiting(100))
             .breaker(&CircuitBreaker::builder(rt).max_silence(5 * SECOND).build()?)
             .concurrency_limit(&overall)
-            .timeout(5 * SECOND);
-        Ok(policy.build()?)
+            .timeout(5 * SECOND)
+            .build()
     });
     let hosts = hosts.unwrap();
     BAD.start_incident(Fault::Delay(4 * SECOND));

@@ -19,12 +19,12 @@ async fn each_fallback_logs_its_cause() {
     for (fault, cause) in [(Fault::Fail, "carrier is down"), (Fault::Hang, "deadline")] {
         let log = Recorder::new(|site| site.target().ends_with("fallback"));
         let _guard = set_subscriber(log.clone());
-        let shipping = shipping(&StrictTokio).unwrap();
+        let carrier = carrier(&StrictTokio).unwrap();
 
         CARRIER.start_incident(fault);
-        assert_eq!(shipping.run(|_| rate()).await.unwrap(), 5);
+        assert_eq!(shipping(carrier.run(|_| rate())).await.unwrap(), 5);
         CARRIER.recover();
-        assert_eq!(shipping.run(|_| rate()).await.unwrap(), 8);
+        assert_eq!(shipping(carrier.run(|_| rate())).await.unwrap(), 8);
 
         let events = log.events();
         assert_eq!(events.len(), 1);
@@ -36,8 +36,9 @@ async fn each_fallback_logs_its_cause() {
 async fn a_fallback_logs_nothing_by_itself() {
     let log = Recorder::all();
     let _guard = set_subscriber(log.clone());
-    let policy = Policy::builder(&StrictTokio).fallback(Fallback::value(5)).build().unwrap();
+    let policy = Policy::builder(&StrictTokio).build().unwrap();
+    let fallback = Fallback::value(5);
 
-    assert_eq!(policy.run(async |_| Err("down")).await.unwrap(), 5);
+    assert_eq!(fallback.run(policy.run(async |_| Err("down"))).await.unwrap(), 5);
     assert_eq!(log.fields(), [""; 0]);
 }

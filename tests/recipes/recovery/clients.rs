@@ -215,30 +215,25 @@ impl Limiter {
     {
         let verdict = move |error: &E| classify.classify(error);
         let max_pause = plan.max_wait() / 2;
-        macro_rules! with {
-            ($add:expr) => {{
-                let policy =
-                    Policy::builder(host).settings_with(&settings(plan), classify, $add)?;
-                policy.build()?
-            }};
-        }
 
-        let policy = match self {
-            Self::None => with!(|inner| inner),
-            Self::Concurrency(limiter) => with!(|inner| inner.concurrency_limit(limiter)),
-            Self::SharedConcurrency(limiter) => with!(|inner| inner.concurrency_limit(limiter)),
+        let builder = Policy::builder(host).settings(&settings(plan), classify)?;
+        let builder = match self {
+            Self::None => builder,
+            Self::Concurrency(limiter) => builder.concurrency_limit(limiter),
+            Self::SharedConcurrency(limiter) => builder.concurrency_limit(limiter),
             Self::AdaptiveConcurrency(limiter) => {
                 // The backend's only errors are 429 and 503.
-                let limit = policy::Limit::new(limiter).learning(|_: &E| Outcome::Overload);
-                with!(|inner| inner.limit(limit))
+                builder.limit(policy::Limit::new(limiter).learning(|_: &E| Outcome::Overload))
             }
-            Self::Rate(limiter) => with!(|inner| {
-                inner.rate_limit(limiter).pause_on_retry_after_with(limiter, max_pause, verdict)
-            }),
-            Self::SharedRate(limiter) => with!(|inner| {
-                inner.rate_limit(limiter).pause_on_retry_after_with(limiter, max_pause, verdict)
-            }),
+            Self::Rate(limiter) => {
+                builder.rate_limit(limiter).pause_on_retry_after_with(limiter, max_pause, verdict)
+            }
+            Self::SharedRate(limiter) => {
+                builder.rate_limit(limiter).pause_on_retry_after_with(limiter, max_pause, verdict)
+            }
         };
+
+        let policy = builder.build()?;
         match plan.timeouts {
             Timeouts::Short | Timeouts::Unchanged => Ok(policy),
             Timeouts::Standard => policy.max_silence((10 * SECOND).min(5 * plan.patience)),

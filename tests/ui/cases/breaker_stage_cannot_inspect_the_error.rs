@@ -4,7 +4,7 @@ use mtaio::Runtime;
 use mtaio::policy::{CircuitBreaker, Policy};
 
 fn policy(rt: &impl Runtime, breaker: &CircuitBreaker) -> Policy<u16> {
-    Policy::builder(rt).breaker(breaker).build().unwrap().into_dyn::<u16>()
+    Policy::<u16>::builder(rt).breaker(breaker).build().unwrap()
 }
 
 fn main() {}

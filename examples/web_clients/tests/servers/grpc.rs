@@ -112,7 +112,7 @@ fn tonic_server() {
             .layer(LimitLayer::rate(&rt, Rate::per_minute(1).unwrap(), 3, |_| ()).unwrap())
             .layer(ReceiveDeadline::new(&rt, Duration::from_secs(3)).unwrap().trust_callers())
             .layer(RejectLayer::new())
-            .layer(Policy::builder(&rt).breaker(&breaker).build().unwrap().layer());
+            .layer(Policy::builder(&rt).breaker(&breaker).build().unwrap().layer_once());
         let server = Flaky::default();
         server.expect([Code::Ok, Code::Cancelled]);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

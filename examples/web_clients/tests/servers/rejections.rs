@@ -38,7 +38,7 @@ where
         .layer(LimitLayer::rate(rt, Rate::per_minute(1).unwrap(), 1, path).unwrap())
         .layer(ReceiveDeadline::new(rt, Duration::from_millis(20)).unwrap().trust_callers())
         .layer(RejectLayer::new())
-        .layer(Policy::builder(rt).breaker(breaker).build().unwrap().layer())
+        .layer(Policy::builder(rt).breaker(breaker).build().unwrap().layer_once())
         .service_fn(async |request: Request<Q>| match request.uri().path() {
             "/hangs" => pending().await,
             _ => Ok(Response::new(B::from("hello"))),
