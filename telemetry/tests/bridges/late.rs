@@ -121,7 +121,7 @@ fn metrics_of_new_components(rt: &Sim) -> BTreeSet<String> {
         .node("node", MemoryNode::new(rt, 1 << 20).unwrap())
         .namespace("users")
         .default_ttl(MINUTE);
-    let policy = Policy::standard(rt, UnlessPermanent);
+    let policy = Policy::<Box<dyn std::error::Error + Send + Sync>>::standard(rt, UnlessPermanent);
 
     registry.watch_itself("registry").unwrap();
     registry.watch_runtime("runtime", rt).unwrap();
