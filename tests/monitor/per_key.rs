@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use mtaio::keyed::PerKey;
 use mtaio::limit::ConcurrencyLimiter;
 use mtaio::monitor::{Page, PolicyCounts, Registry};
-use mtaio::policy::{Always, Attempt, BoxPolicy, CircuitBreaker, Policy, PolicySettings};
+use mtaio::policy::{Always, Attempt, CircuitBreaker, Policy, PolicySettings};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::{eventually, in_virtual_time, ms};
@@ -159,16 +159,16 @@ fn the_breaker_of_a_policy_from_settings_is_shown_as_one_that_was_made_by_hand()
             let (settings, counts) = (PolicySettings::default(), PolicyCounts::new());
             let policy =
                 Policy::builder(rt).listener(counts.clone()).settings(&settings, Always)?;
-            Ok((policy.build()?.boxed::<(), String>(), counts))
+            Ok((policy.build()?, counts))
         });
         let policies = policies.unwrap();
-        let stats = |(policy, counts): &(BoxPolicy<(), String>, PolicyCounts)| {
+        let stats = |(policy, counts): &(Policy<String>, PolicyCounts)| {
             (policy.breaker_stats(), counts.clone())
         };
         registry.watch_per_key("customers", &policies, stats).unwrap();
         let acme = policies.get("acme").unwrap();
         for _ in 0..100 {
-            let _ = acme.0.run(async |_: Attempt| Err("503".to_owned())).await;
+            let _ = acme.0.run(async |_: Attempt| Err::<(), _>("503".to_owned())).await;
         }
         let labels = [("name", "customers"), ("key", "acme"), ("state", "open")];
         let metrics = registry.gather();

@@ -5,7 +5,7 @@ use std::io;
 use std::time::Duration;
 
 use mtaio::monitor::{Page, PolicyCounts, Registry};
-use mtaio::policy::{Policy, PolicySettings, UnlessPermanent};
+use mtaio::policy::{CircuitBreaker, Policy, PolicySettings, Retry, UnlessPermanent};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 
@@ -57,11 +57,11 @@ async fn every_handle_counts<R: Runtime>(rt: R) {
     let builder = Policy::builder(&rt).listener(own.clone());
     let built = builder.settings(&PolicySettings::default(), UnlessPermanent).unwrap().build();
     let earlier = built.unwrap();
-    let erased: Policy<anyhow::Error> = earlier.clone();
-    registry.watch_policy("supplier", &erased).unwrap();
+    let later = earlier.clone();
+    registry.watch_policy("supplier", &later).unwrap();
 
     earlier.run(|_| async { anyhow::Ok(()) }).await.unwrap();
-    erased.run(|_| async { anyhow::Ok(()) }).await.unwrap();
+    later.run(|_| async { anyhow::Ok(()) }).await.unwrap();
     assert_eq!(value(&registry, "policy_attempts_total"), Some(2.0));
 
     let other = Registry::new();
@@ -95,7 +95,45 @@ async fn a_policy_without_a_retry_counts_its_calls<R: Runtime>(rt: R) {
     }
 }
 
-mtaio_test::on_every_runtime!(every_handle_counts, a_policy_without_a_retry_counts_its_calls);
+async fn a_policy_from_the_builder_exports_an_outage<R: Runtime>(rt: R) {
+    for has_retry in [false, true] {
+        let breaker = CircuitBreaker::builder(&rt).window(4).min_calls(4).failure_rate(0.75);
+        let breaker = breaker.open_for(600 * SECOND).build().unwrap();
+        let mut builder = Policy::builder(&rt);
+        if has_retry {
+            let retry = Retry::constant(SECOND / 1_000).max_attempts(3).any_error();
+            builder = builder.retry(retry.build().unwrap());
+        }
+        let supplier = builder.breaker(&breaker).timeout(60 * SECOND).build().unwrap();
+        let registry = Registry::new();
+        registry.watch_policy("supplier", &supplier).unwrap();
+        let read = |metric| value(&registry, metric).unwrap();
+
+        supplier.run(async |_| Ok(())).await.unwrap();
+        assert_eq!(read("policy_attempts_total"), 1.0);
+        assert_eq!(read("policy_gave_up_total"), 0.0);
+
+        // Three failed attempts open the breaker.
+        let failed_calls = if has_retry { 1 } else { 3 };
+        for _ in 0..failed_calls {
+            assert!(!supplier.run(|_| fail()).await.unwrap_err().is_refused());
+        }
+        assert_eq!(read("policy_attempts_total"), 4.0);
+        assert_eq!(read("policy_gave_up_total"), f64::from(failed_calls));
+        assert_eq!(read("breaker_opened_total"), 1.0);
+
+        assert!(supplier.run(|_| fail()).await.unwrap_err().is_refused());
+        assert_eq!(read("policy_attempts_total"), 5.0);
+        assert_eq!(read("policy_gave_up_total"), f64::from(failed_calls + 1));
+        assert_eq!(read("breaker_refused_total"), 1.0);
+    }
+}
+
+mtaio_test::on_every_runtime!(
+    every_handle_counts,
+    a_policy_without_a_retry_counts_its_calls,
+    a_policy_from_the_builder_exports_an_outage,
+);
 
 #[test]
 fn the_metrics_follow_new_settings() {
@@ -123,8 +161,8 @@ fn the_metrics_follow_new_settings() {
 fn a_dropped_policy_frees_its_name() {
     Sim::run(0, async |rt| {
         let registry = Registry::new();
-        let first = Policy::standard(&rt, UnlessPermanent);
-        let second = Policy::standard(&rt, UnlessPermanent);
+        let first = Policy::<anyhow::Error>::standard(&rt, UnlessPermanent);
+        let second = Policy::<anyhow::Error>::standard(&rt, UnlessPermanent);
         registry.watch_policy("supplier", &first).unwrap();
         registry.watch_policy("supplier", &second).unwrap_err();
 
@@ -132,14 +170,5 @@ fn a_dropped_policy_frees_its_name() {
         rt.sleep(SECOND).await;
         assert_eq!(registry.render(), "");
         registry.watch_policy("supplier", &second).unwrap();
-    });
-}
-
-#[test]
-fn another_policy_gets_an_error_that_names_the_remedy() {
-    Sim::run(0, async |rt| {
-        let policy = Policy::builder(&rt).timeout(SECOND).build().unwrap();
-        let error = Registry::new().watch_policy("supplier", &policy).unwrap_err().to_string();
-        assert!(error.contains("`PolicyCounts` as its `listener`"), "{error}");
     });
 }

@@ -10,9 +10,7 @@ use mtaio::cache::{DistributedCache, LayeredCache, MemoryNode, TtlCache};
 use mtaio::keyed::{Debouncer, PerKey};
 use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter};
 use mtaio::monitor::{Collection, Registry};
-use mtaio::policy::{
-    Always, CircuitBreaker, Endpoints, Hedge, Policy, PolicySettings, Retry, Stage,
-};
+use mtaio::policy::{Always, CircuitBreaker, Endpoints, Hedge, Policy, PolicySettings, Retry};
 use mtaio::time::timeout;
 use mtaio::{GiveUp, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
@@ -25,9 +23,9 @@ use super::{event_lines, logged, recorder};
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Fails calls until a standard policy's breaker is open.
-async fn fail(policy: &Policy<impl Stage<(), &'static str>>) {
+async fn fail(policy: &Policy<&'static str>) {
     for _ in 0..20 {
-        policy.run(async |_| Err("down")).await.unwrap_err();
+        policy.run(async |_| Err::<(), _>("down")).await.unwrap_err();
     }
 }
 
@@ -84,7 +82,7 @@ fn a_policy_can_be_named_after_its_type_is_erased() {
 #[test]
 fn a_second_name_is_rejected() {
     Sim::run(0, async |rt| {
-        let stock = Policy::standard(&rt, Always).named("stock").unwrap();
+        let stock = Policy::<()>::standard(&rt, Always).named("stock").unwrap();
         assert!(stock.clone().named("stock").is_ok());
 
         let error = stock.named("prices").unwrap_err();
@@ -123,8 +121,8 @@ fn a_watched_policy_logs_its_own_name_or_its_only_label() {
 fn a_label_that_the_registry_rejects_is_no_name() {
     let (lines, _) = logged(async |rt: Sim| {
         let registry = Registry::new();
-        let stock = Policy::standard(&rt, Always);
-        let prices = Policy::standard(&rt, Always);
+        let stock = Policy::<&str>::standard(&rt, Always);
+        let prices = Policy::<&str>::standard(&rt, Always);
         registry.watch_policy("stock", &stock).unwrap();
         registry.watch_policy("stock", &prices).unwrap_err();
         registry.watch_policy("prices", &prices).unwrap();

@@ -6,7 +6,7 @@ use std::task::{Context, Waker};
 
 use futures::{StreamExt as _, stream};
 use mtaio::pipeline::{Blocking, pipeline};
-use mtaio::policy::{Always, BoxPolicy, Policy, PolicySettings};
+use mtaio::policy::{Always, Policy, PolicySettings};
 use mtaio::time::timeout;
 use mtaio::{DynRuntime, RuntimeExt};
 use mtaio_sim::Sim;
@@ -35,17 +35,17 @@ fn each_policy_warns_once<H: Host>() {
     let rt = H::run(async |rt| DynRuntime::new(&rt));
     let builder = || Policy::builder(&rt);
     let settings = PolicySettings::default();
-    let policies: [BoxPolicy<(), &str>; 4] = [
-        builder().timeout(LONG).build().unwrap().boxed(),
-        builder().deadline(LONG).build().unwrap().boxed(),
-        builder().deadline(2 * LONG).timeout(LONG).build().unwrap().boxed(),
-        builder().settings(&settings, Always).unwrap().build().unwrap().boxed(),
+    let policies: [Policy<&str>; 4] = [
+        builder().timeout(LONG).build().unwrap(),
+        builder().deadline(LONG).build().unwrap(),
+        builder().deadline(2 * LONG).timeout(LONG).build().unwrap(),
+        builder().settings(&settings, Always).unwrap().build().unwrap(),
     ];
     for policy in policies {
         let without_timer = warnings(|| block_on(policy.run(async |_| Ok(()))).unwrap());
         assert_eq!(without_timer, 0);
 
-        let hang = || start(policy.run(async |_| pending().await));
+        let hang = || start(policy.run(async |_| pending::<Result<(), _>>().await));
         assert_eq!(warnings(hang), 1);
         assert_eq!(warnings(hang), 0);
     }

@@ -10,7 +10,7 @@ use mtaio::monitor::{
     Process, Profiler, Registry, Rule, Severity, Signal, System, SystemSource,
 };
 use mtaio::observable::Observable;
-use mtaio::policy::{Attempt, BoxPolicy, CircuitBreaker, Policy, Retry};
+use mtaio::policy::{Attempt, CircuitBreaker, Policy, Retry};
 use mtaio::queue::{Overflow, Queue};
 use mtaio::supervisor::Supervisor;
 use mtaio::time::Jitter;
@@ -38,7 +38,7 @@ struct Backend {
     number: usize,
     size: Size,
     route: String,
-    policy: BoxPolicy<u64, &'static str>,
+    policy: Policy<&'static str>,
     cache: Arc<TtlCache<u64, u64>>,
     requests: Labelled<Counter, 3>,
     seconds: Labelled<Histogram, 1>,
@@ -177,7 +177,7 @@ impl Backend {
             number,
             size,
             route: format!("/{name}/{{id}}"),
-            policy: policy.boxed(),
+            policy,
             cache,
             requests: registry.counters("http_server_requests_total", "Requests.", labels)?,
             seconds: registry.histograms(

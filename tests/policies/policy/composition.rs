@@ -2,8 +2,7 @@
 
 use mtaio::limit::{AcquireError, ConcurrencyLimiter, Outcome, Rate, RateLimiter};
 use mtaio::policy::{
-    Attempt, BoxPolicy, BreakerState, CircuitBreaker, Fallback, GaveUp, Hedge, Limit, Policy,
-    PolicyError, Retry,
+    Attempt, BreakerState, CircuitBreaker, GaveUp, Hedge, Limit, Policy, PolicyError, Retry,
 };
 use mtaio::time::{Deadline, TimeLimit, timeout};
 use mtaio::{Retryable, Runtime, RuntimeExt};
@@ -16,7 +15,6 @@ async fn all_stages_let_a_good_call_through<R: Runtime>(rt: R) {
     let permits = ConcurrencyLimiter::new(&rt, 2).unwrap();
     let rate = RateLimiter::new(&rt, Rate::per_second(1_000).unwrap(), 100).unwrap();
     let policy = Policy::builder(&rt)
-        .fallback(Fallback::value(0))
         .deadline(LONG)
         .retry(Retry::constant(ms(1)).any_error().build().unwrap())
         .hedge(Hedge::after(LONG / 4).unwrap())
@@ -172,12 +170,12 @@ async fn a_retry_stops_at_the_first_error_that_is_not_retryable<R: Runtime>(rt: 
 /// Many callers share a policy, which is a field, and its limit.
 async fn callers_share_a_policys_state<R: Runtime>(rt: R) {
     struct Client {
-        policy: BoxPolicy<u32, String>,
+        policy: Policy<String>,
     }
 
     let permits = ConcurrencyLimiter::new(&rt, 2).unwrap();
     let limit = Limit::new(&permits).learning(|_: &String| Outcome::Overload);
-    let client = Client { policy: Policy::builder(&rt).limit(limit).build().unwrap().boxed() };
+    let client = Client { policy: Policy::builder(&rt).limit(limit).build().unwrap() };
     let running = Count::default();
     let tasks: Vec<_> = (0..8)
         .map(|number| {
@@ -219,8 +217,8 @@ async fn a_wrapped_function_can_be_spawned_and_reused<R: Runtime>(rt: R) {
     assert_eq!(wrapped("x".into()).await.unwrap_err().attempts(), 3);
     assert_eq!(count.get(), 4);
 
-    let boxed = policy.boxed().wrap(parse);
-    assert_eq!(rt.spawn(boxed("7".into())).await.unwrap(), Ok(7));
+    let again = policy.wrap(parse);
+    assert_eq!(rt.spawn(again("7".into())).await.unwrap(), Ok(7));
 }
 
 async fn an_outer_deadline_ends_the_wait_for_a_permit<R: Runtime>(rt: R) {
@@ -246,10 +244,10 @@ async fn an_outer_deadline_ends_the_wait_for_a_permit<R: Runtime>(rt: R) {
     assert_eq!(policy.run(async |_| Ok::<_, String>(1)).await, Ok(1));
 }
 
-async fn a_timeout_outside_a_permit_includes_the_wait<R: Runtime>(rt: R) {
+async fn a_deadline_outside_a_permit_includes_the_wait<R: Runtime>(rt: R) {
     let permits = ConcurrencyLimiter::new(&rt, 1).unwrap();
     let policy = Policy::builder(&rt)
-        .timeout(ms(10))
+        .deadline(ms(10))
         .concurrency_limit(&permits)
         .timeout(ms(5))
         .build()
@@ -287,7 +285,7 @@ async fn a_wrapped_error_knows_whether_to_try_again<R: Runtime>(rt: R) {
 
 async fn an_empty_policy_is_the_call<R: Runtime>(rt: R) {
     let policy = Policy::builder(&rt).build().unwrap();
-    assert_eq!(policy.run(async |_| Ok::<_, String>(1)).await, Ok(1));
+    assert_eq!(policy.run(async |_| Ok(1)).await, Ok(1));
     assert_eq!(policy.run(async |_| Err::<(), _>(2)).await, Err(PolicyError::Failed(2)));
 }
 
@@ -309,5 +307,5 @@ mtaio_test::in_virtual_time!(
     seeds = 20;
     the_deadline_is_for_all_attempts,
     an_outer_deadline_ends_the_wait_for_a_permit,
-    a_timeout_outside_a_permit_includes_the_wait,
+    a_deadline_outside_a_permit_includes_the_wait,
 );

@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use mtaio::limit::{AcquireError, ConcurrencyLimiter, KeyedRateLimiter, Rate, RateLimiter};
+use mtaio::limit::{AcquireError, ConcurrencyLimiter, Rate, RateLimiter};
 use mtaio::policy::{
-    Always, Attempt, BoxPolicy, Cost, Hedge, Policy, PolicyError, PolicySettings, Retry, Verdict,
+    Always, Attempt, Cost, Hedge, Policy, PolicyError, PolicySettings, Retry, Verdict,
 };
 use mtaio::time::timeout;
 use mtaio::{RetryAfter, Retryable, Runtime, RuntimeExt};
@@ -34,7 +34,7 @@ async fn each_attempt_is_charged_according_to_how_it_ends<R: Runtime>(rt: R) {
     let tokens = tokens(&rt);
     let retry = Retry::constant(ms(1)).any_error().build().unwrap();
     let policy = Policy::builder(&rt).retry(retry).cost_limit(&tokens).timeout(ms(5));
-    let policy: BoxPolicy<u32, &str> = policy.build().unwrap().boxed();
+    let policy: Policy<&str> = policy.build().unwrap();
 
     let cost = Cost::new(400).on_failure(7);
     let call = async |attempt: Attempt| match attempt.number() {
@@ -78,11 +78,12 @@ async fn calls_that_are_cut_off_cannot_exceed_the_quota<R: Runtime>(rt: R) {
 fn an_attempt_that_never_starts_costs_nothing() {
     Sim::run(0, |rt| async move {
         let (tokens, permits) = (tokens(&rt), ConcurrencyLimiter::new(&rt, 1).unwrap());
-        let policy =
-            Policy::builder(&rt).settings_with(&PolicySettings::default(), Always, |attempt| {
-                attempt.cost_limit(&tokens).concurrency_limit(&permits)
-            });
-        let (policy, _held) = (policy.unwrap().build().unwrap(), permits.try_acquire().unwrap());
+        let policy = Policy::builder(&rt)
+            .settings(&PolicySettings::default(), Always)
+            .unwrap()
+            .cost_limit(&tokens)
+            .concurrency_limit(&permits);
+        let (policy, _held) = (policy.build().unwrap(), permits.try_acquire().unwrap());
         let cost = Cost::new(400).on_failure(7);
         let error = policy.with_cost(&cost).run(async |_| Ok::<(), ()>(())).await.unwrap_err();
         assert!(error.is_refused() && used(&tokens) == 0, "{error:?}");
@@ -115,21 +116,6 @@ fn a_cancelled_call_and_a_hedges_loser_pay_for_each_attempt_that_started() {
 }
 
 #[test]
-fn each_key_has_its_own_cost_limit() {
-    Sim::run(0, |rt| async move {
-        let tenants = KeyedRateLimiter::<String>::new(&rt, daily(), 100).unwrap();
-        let policy = Policy::builder(&rt).cost_limit_by_key(&tenants).build().unwrap();
-        let policy: BoxPolicy<(), (), str> = policy.boxed_for();
-        let cost = Cost::new(90);
-        policy.with_cost(&cost).run_for("ada", async |_| Ok(())).await.unwrap();
-        assert!(tenants.try_acquire_many("ada", 11).is_err());
-        cost.settle(30);
-        assert!(tenants.try_acquire_many("ada", 70).is_ok() && tenants.try_acquire("ada").is_err());
-        assert!(tenants.try_acquire_many("bob", 100).is_ok());
-    });
-}
-
-#[test]
 fn one_retry_after_slows_every_caller_up_to_the_cap() {
     Sim::run(0, |rt| async move {
         let rate = RateLimiter::new(&rt, Rate::per_second(100).unwrap(), 10).unwrap();
@@ -147,7 +133,11 @@ fn one_retry_after_slows_every_caller_up_to_the_cap() {
             429 => Verdict::After(ms(700)),
             _ => Verdict::Again,
         };
-        let policy = limited().pause_on_retry_after_with(&rate, ms(5_000), classify);
+        let policy = Policy::builder(&rt).rate_limit(&rate).pause_on_retry_after_with(
+            &rate,
+            ms(5_000),
+            classify,
+        );
         let policy = policy.build().unwrap();
         for (status, wait) in [(500, 10), (429, 700)] {
             policy.run(async |_| Err::<(), u16>(status)).await.unwrap_err();

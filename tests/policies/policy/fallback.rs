@@ -34,9 +34,9 @@ async fn a_custom_answer_sees_each_success<R: Runtime>(rt: R) {
     assert_eq!(fallback.run(up(7)).await, Ok(7));
     assert_eq!(fallback.run(down()).await, Ok(1));
 
-    let policy = Policy::builder(&rt).fallback(fallback).build().unwrap();
-    assert_eq!(policy.run(|_| up(7)).await, Ok(7));
-    assert_eq!(policy.run(|_| down()).await, Ok(2));
+    let policy = Policy::builder(&rt).build().unwrap();
+    assert_eq!(fallback.run(policy.run(|_| up(7))).await, Ok(7));
+    assert_eq!(fallback.run(policy.run(|_| down())).await, Ok(2));
 }
 
 /// The function also gets the error of a stage, and may return it.
@@ -49,19 +49,14 @@ async fn a_fallback_function_receives_the_policys_error<R: Runtime>(rt: R) {
         if error.is_refused() { Ok(7) } else { Err(error) }
     });
     let retry = Retry::constant(ms(1)).max_attempts(2).any_error().build().unwrap();
-    let policy = Policy::builder(&rt)
-        .fallback(fallback)
-        .retry(retry)
-        .concurrency_limit(&permits)
-        .build()
-        .unwrap();
+    let policy = Policy::builder(&rt).retry(retry).concurrency_limit(&permits).build().unwrap();
 
-    assert_eq!(policy.run(async |_: Attempt| up(1).await).await, Ok(1));
+    assert_eq!(fallback.run(policy.run(async |_: Attempt| up(1).await)).await, Ok(1));
     assert_eq!(calls.get(), 0);
-    let failed = policy.run(async |_: Attempt| down().await).await.unwrap_err();
+    let failed = fallback.run(policy.run(async |_: Attempt| down().await)).await.unwrap_err();
     assert_eq!((failed.attempts(), failed.failed()), (2, Some(&"down")));
     let _held = permits.try_acquire().unwrap();
-    assert_eq!(policy.run(async |_: Attempt| up(1).await).await, Ok(7));
+    assert_eq!(fallback.run(policy.run(async |_: Attempt| up(1).await)).await, Ok(7));
     assert_eq!(calls.get(), 2);
 }
 

@@ -60,11 +60,11 @@ async fn an_unhedged_call_is_repeated_one_by_one<R: Runtime>(rt: R) {
         ..PolicySettings::default()
     };
     let policy = Policy::builder(&rt).settings(&settings, Always).unwrap().build().unwrap();
-    for (policy, hedged) in [(policy.clone().boxed(), false), (policy.boxed(), true)] {
+    for hedged in [false, true] {
         let (census, clock) = (Census::default(), rt.clone());
         let alive = census.clone();
         let call = async move |attempt: Attempt| {
-            assert!(!attempt.is_alone());
+            assert_eq!(attempt == Attempt::FIRST, attempt.is_first());
             let _alive = alive.enter();
             clock.sleep(ms(20)).await;
             if attempt.is_first() { Err("down") } else { Ok(attempt.number()) }
@@ -136,7 +136,7 @@ async fn a_retry_and_a_hedge_share_one_deposit<R: Runtime>(rt: R) {
         ..PolicySettings::default()
     };
     let by_settings = Policy::builder(&rt).settings(&settings, Always).unwrap().build().unwrap();
-    for policy in [fixed.boxed(), by_settings.boxed()] {
+    for policy in [fixed, by_settings] {
         let count = Count::default();
         for _ in 0..20 {
             let (count, clock) = (count.clone(), rt.clone());

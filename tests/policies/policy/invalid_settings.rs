@@ -2,18 +2,15 @@
 
 use std::time::Duration;
 
-use mtaio::ConfigError;
 use mtaio::limit::{Adaptation, AdaptiveConcurrency, ConcurrencyLimiter, Rate, RateLimiter};
-use mtaio::policy::{
-    Always, Batcher, Builder, CircuitBreaker, Fallback, Hedge, Limit, Policy, Retry, Stageable,
-};
+use mtaio::policy::{Always, Batcher, Builder, CircuitBreaker, Hedge, Limit, Policy, Retry};
 use mtaio_sim::Sim;
 use mtaio_test::ms;
 
 const SECOND: Duration = Duration::from_secs(1);
 
 #[track_caller]
-fn refused<S: Stageable, L>(builder: Builder<S, L>, text: &str) {
+fn refused(builder: Builder<()>, text: &str) {
     match builder.build() {
         Ok(_) => panic!("expected the error: {text}"),
         Err(error) => assert_eq!(error.to_string(), text),
@@ -21,10 +18,16 @@ fn refused<S: Stageable, L>(builder: Builder<S, L>, text: &str) {
 }
 
 #[track_caller]
-fn built<S: Stageable, L>(builder: Builder<S, L>) {
+fn built(builder: Builder<()>) {
     if let Err(error) = builder.build() {
         panic!("{error}");
     }
+}
+
+#[track_caller]
+fn misplaced(builder: Builder<()>, start: &str) {
+    let error = builder.build().unwrap_err().to_string();
+    assert!(error.starts_with(start) && error.ends_with("nest two policies"), "{error}");
 }
 
 fn on_a_runtime(body: fn(Sim)) {
@@ -44,30 +47,28 @@ fn invalid_stages_around_a_retry() {
     on_a_runtime(|rt| {
         let breaker = CircuitBreaker::builder(&rt).build().unwrap();
         let permits = ConcurrencyLimiter::new(&rt, 1).unwrap();
-        refused(
+        misplaced(
             Policy::builder(&rt).breaker_with(&breaker, |(): &()| true).retry(retry()),
-            "invalid `breaker`: outside `retry`, expected inside `retry`, where it sees each attempt",
+            "invalid `breaker`: outside `retry`",
         );
-        refused(
+        misplaced(
             Policy::builder(&rt)
                 .breaker_with(&breaker, |(): &()| true)
                 .concurrency_limit(&permits)
                 .retry(retry()),
-            "invalid `breaker`: outside `retry`, expected inside `retry`, where it sees each attempt",
+            "invalid `breaker`: outside `retry`",
         );
-        refused(
+        misplaced(
             Policy::builder(&rt).timeout(SECOND).retry(retry()),
-            "invalid `timeout`: outside `retry`, expected inside `retry`, for an attempt; `deadline` is \
-             for all",
+            "invalid `timeout`: outside `retry`",
         );
-        refused(
+        misplaced(
             Policy::builder(&rt).hedge(hedge(SECOND)).retry(retry()),
-            "invalid `hedge`: outside `retry`, expected inside `retry`, or each hedge tries again by \
-             itself",
+            "invalid `hedge`: outside `retry`",
         );
-        refused(
+        misplaced(
             Policy::builder(&rt).retry(retry()).rate_limit(&permits).retry(retry()),
-            "invalid `retry`: inside another `retry`, expected one, or attempts multiply",
+            "invalid `retry`: inside another `retry`",
         );
         let others = ConcurrencyLimiter::new(&rt, 1).unwrap();
         built(Policy::builder(&rt).concurrency_limit(&permits).rate_limit(&others).retry(retry()));
@@ -89,7 +90,7 @@ fn invalid_stages_around_a_retry() {
 #[test]
 fn unreachable_time_limits() {
     on_a_runtime(|rt| {
-        let around = "no more than each `deadline` and `timeout` around it";
+        let around = "no more than the `deadline` around it";
         refused(
             Policy::builder(&rt).deadline(SECOND).timeout(2 * SECOND),
             &format!("invalid `timeout`: 2s, expected {around}"),
@@ -98,12 +99,8 @@ fn unreachable_time_limits() {
             Policy::builder(&rt).deadline(SECOND).retry(retry()).timeout(2 * SECOND),
             &format!("invalid `timeout`: 2s, expected {around}"),
         );
-        refused(
-            Policy::builder(&rt).timeout(SECOND).timeout(2 * SECOND),
-            &format!("invalid `timeout`: 2s, expected {around}"),
-        );
+
         built(Policy::builder(&rt).deadline(SECOND).timeout(SECOND));
-        built(Policy::builder(&rt).timeout(2 * SECOND).timeout(SECOND));
 
         let patient = Retry::constant(ms(1)).max_time(2 * SECOND).any_error().build().unwrap();
         refused(
@@ -111,13 +108,13 @@ fn unreachable_time_limits() {
             "invalid `max_time`: 2s, expected no more than the `deadline` around it",
         );
         built(Policy::builder(&rt).deadline(2 * SECOND).retry(patient));
-        refused(
+        misplaced(
             Policy::builder(&rt).retry(retry()).deadline(SECOND),
-            "invalid `deadline`: inside `retry`, expected outside `retry`; `timeout` is for an attempt",
+            "invalid `deadline`: inside `retry`",
         );
-        refused(
+        misplaced(
             Policy::builder(&rt).deadline(2 * SECOND).deadline(SECOND),
-            "invalid `deadline`: inside another `deadline`, expected one, and `timeout` inside of it",
+            "invalid `deadline`: inside another `deadline`",
         );
         for time in [Duration::ZERO, Duration::MAX] {
             let allowed = "expected more than zero and at most 100 years";
@@ -136,69 +133,34 @@ fn unreachable_time_limits() {
 #[test]
 fn hedges_that_never_call() {
     on_a_runtime(|rt| {
-        let around =
-            "invalid `hedge`: 1s, expected less than each `deadline` and `timeout` around it";
+        let around = "invalid `hedge`: 1s, expected less than the `deadline` around it";
         refused(Policy::builder(&rt).deadline(SECOND).hedge(hedge(SECOND)), around);
-        refused(Policy::builder(&rt).timeout(SECOND).hedge(hedge(SECOND)), around);
+
         refused(
             Policy::builder(&rt).hedge(hedge(SECOND)).timeout(SECOND),
-            "invalid `hedge`: 1s, expected less than each `timeout` inside of it",
+            "invalid `hedge`: 1s, expected less than the `timeout` inside it",
         );
         built(Policy::builder(&rt).deadline(3 * SECOND).hedge(hedge(SECOND)).timeout(2 * SECOND));
-        refused(
+        misplaced(
             Policy::builder(&rt).hedge(hedge(SECOND)).hedge(hedge(SECOND)),
-            "invalid `hedge`: inside another `hedge`, expected one, or calls multiply",
+            "invalid `hedge`: inside another `hedge`",
         );
-        refused(
+        misplaced(
             Policy::builder(&rt).hedge(hedge(SECOND)).deadline(2 * SECOND),
-            "invalid `deadline`: inside `hedge`, expected outside `hedge`; `timeout` is for one of its \
-             calls",
+            "invalid `deadline`: inside `hedge`",
         );
     });
 }
 
 #[test]
-fn a_fallback_that_hides_failures() {
-    on_a_runtime(|rt| {
-        let breaker = CircuitBreaker::builder(&rt).build().unwrap();
-        let fallback = || Fallback::value(0);
-        for (text, refusal) in [
-            ("retry", Policy::builder(&rt).retry(retry()).fallback(fallback()).build().err()),
-            ("hedge", Policy::builder(&rt).hedge(hedge(SECOND)).fallback(fallback()).build().err()),
-            (
-                "breaker",
-                Policy::builder(&rt)
-                    .breaker_with(&breaker, |(): &()| true)
-                    .fallback(fallback())
-                    .build()
-                    .err(),
-            ),
-        ] {
-            let allowed = "outside `retry`, `hedge` and `breaker`, which would see no failure";
-            let expected = ConfigError::new("fallback", format!("inside `{text}`"), allowed);
-            assert_eq!(refusal, Some(expected));
-        }
-        built(Policy::builder(&rt).fallback(fallback()).fallback(fallback()).retry(retry()));
-        built(Policy::builder(&rt).deadline(SECOND).fallback(fallback()).retry(retry()));
-    });
-}
-
-#[test]
-fn one_breaker_twice_and_no_weight() {
+fn two_breakers_and_no_weight() {
     on_a_runtime(|rt| {
         let breaker = CircuitBreaker::builder(&rt).build().unwrap();
         let other = CircuitBreaker::builder(&rt).build().unwrap();
-        refused(
-            Policy::builder(&rt)
-                .breaker_with(&breaker, |(): &()| true)
-                .breaker_with(&breaker.clone(), |(): &()| true),
-            "invalid `breaker`: the same as one outside of it, expected each breaker once",
-        );
-        built(
-            Policy::builder(&rt)
-                .breaker_with(&breaker, |(): &()| true)
-                .breaker_with(&other, |(): &()| true),
-        );
+        for second in [&breaker, &other] {
+            let policy = Policy::builder(&rt).breaker(&breaker).breaker(second);
+            misplaced(policy, "invalid `breaker`: inside another `breaker`");
+        }
 
         let permits = ConcurrencyLimiter::new(&rt, 1).unwrap();
         refused(

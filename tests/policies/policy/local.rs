@@ -8,7 +8,7 @@ use std::time::Duration;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use mtaio::limit::ConcurrencyLimiter;
-use mtaio::policy::{Attempt, BoxPolicy, CircuitBreaker, Endpoints, Hedge, Policy, Retry};
+use mtaio::policy::{Attempt, CircuitBreaker, Endpoints, Hedge, Policy, Retry};
 use mtaio::time::timeout;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
@@ -22,7 +22,7 @@ const fn ms(millis: u64) -> Duration {
 /// The attempts and results of concurrent calls that fail, time out and are cancelled at random.
 fn history(seed: u64, is_local: bool) -> Vec<String> {
     Sim::run(seed, async |rt| {
-        let policy: BoxPolicy<u32, String> = Policy::builder(&rt)
+        let policy: Policy<String> = Policy::builder(&rt)
             .deadline(ms(900))
             .retry(Retry::builder().any_error().build().unwrap())
             .hedge(Hedge::after(ms(50)).unwrap())
@@ -30,8 +30,7 @@ fn history(seed: u64, is_local: bool) -> Vec<String> {
             .concurrency_limit(&ConcurrencyLimiter::new(&rt, 3).unwrap())
             .timeout(ms(100))
             .build()
-            .unwrap()
-            .boxed();
+            .unwrap();
 
         let events = Mutex::new(Vec::new());
         let record = |event| events.lock().unwrap().push(format!("{:?}: {event}", rt.now()));

@@ -10,23 +10,24 @@
 
 mod allocations;
 mod batcher;
+mod beside_settings;
 mod blocking_model;
 mod breaker;
 mod classifier;
 mod composition;
 mod cost;
 mod deadline;
-mod dynamic;
 mod endpoints;
 mod events;
 mod fallback;
 mod healthy_service;
 mod hedge;
 mod invalid_settings;
-mod keyed;
+mod limiter_places;
 mod local;
 mod model;
 mod once;
+mod order;
 mod overload;
 mod panics;
 mod platform;
@@ -41,6 +42,7 @@ mod standard;
 mod streams;
 #[cfg(feature = "tower")]
 mod tower;
+mod value_types;
 mod waits_and_defaults;
 
 use std::sync::Arc;

@@ -7,9 +7,7 @@
 use std::sync::{Arc, Mutex};
 
 use mtaio::limit::{AcquireError, ConcurrencyLimiter, Rate, RateLimiter};
-use mtaio::policy::{
-    Attempt, BoxPolicy, CircuitBreaker, Fallback, Hedge, Policy, PolicyError, Retry,
-};
+use mtaio::policy::{Attempt, CircuitBreaker, Fallback, Hedge, Policy, PolicyError, Retry};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::{Census, WORKER, done_or_dropped, ms, survives};
@@ -53,7 +51,7 @@ fn below(rt: &Sim, n: u64) -> u64 {
 }
 
 /// A random policy with a valid order of stages.
-fn any_policy(rt: &Sim, shared: &Shared) -> (BoxPolicy<u64, u64>, Shape) {
+fn any_policy(rt: &Sim, shared: &Shared) -> (Policy<u64>, Shape) {
     let retry = || Retry::constant(ms(2)).max_attempts(ATTEMPTS).any_error().build().unwrap();
     let hedge = || Hedge::after(ms(4)).unwrap().max_calls(HEDGES).unwrap();
     let Shared { breaker, permits, rate } = shared;
@@ -63,7 +61,6 @@ fn any_policy(rt: &Sim, shared: &Shared) -> (BoxPolicy<u64, u64>, Shape) {
     match below(rt, 8) {
         0 => (
             new()
-                .fallback(Fallback::value(FALLBACK))
                 .deadline(ms(40))
                 .retry(retry())
                 .hedge(hedge())
@@ -72,8 +69,7 @@ fn any_policy(rt: &Sim, shared: &Shared) -> (BoxPolicy<u64, u64>, Shape) {
                 .rate_limit(rate)
                 .timeout(ms(9))
                 .build()
-                .unwrap()
-                .boxed(),
+                .unwrap(),
             Shape {
                 calls: HEDGES,
                 falls_back: true,
@@ -90,8 +86,7 @@ fn any_policy(rt: &Sim, shared: &Shared) -> (BoxPolicy<u64, u64>, Shape) {
                 .concurrency_limit(permits)
                 .breaker_with(breaker, |_: &u64| true)
                 .build()
-                .unwrap()
-                .boxed(),
+                .unwrap(),
             Shape { times_out: true, limits: true, opens: true, ..many },
         ),
         2 => (
@@ -101,19 +96,17 @@ fn any_policy(rt: &Sim, shared: &Shared) -> (BoxPolicy<u64, u64>, Shape) {
                 .retry(retry())
                 .timeout(ms(6))
                 .build()
-                .unwrap()
-                .boxed(),
+                .unwrap(),
             Shape { times_out: true, limits: true, ..many },
         ),
         3 => (
             new()
+                .deadline(ms(12))
                 .breaker_with(breaker, |_: &u64| true)
-                .timeout(ms(12))
                 .concurrency_limit(permits)
                 .timeout(ms(7))
                 .build()
-                .unwrap()
-                .boxed(),
+                .unwrap(),
             Shape { times_out: true, limits: true, opens: true, ..one },
         ),
         4 => (
@@ -123,29 +116,22 @@ fn any_policy(rt: &Sim, shared: &Shared) -> (BoxPolicy<u64, u64>, Shape) {
                 .rate_limit(rate)
                 .concurrency_limit(permits)
                 .build()
-                .unwrap()
-                .boxed(),
+                .unwrap(),
             Shape { calls: HEDGES, times_out: true, limits: true, ..one },
         ),
-        5 => (
-            new().retry(retry()).hedge(hedge()).build().unwrap().boxed(),
-            Shape { calls: HEDGES, ..many },
-        ),
+        5 => {
+            (new().retry(retry()).hedge(hedge()).build().unwrap(), Shape { calls: HEDGES, ..many })
+        }
         6 => (
-            new()
-                .fallback(Fallback::value(0))
-                .breaker_with(breaker, |_: &u64| true)
-                .build()
-                .unwrap()
-                .boxed(),
+            new().breaker_with(breaker, |_: &u64| true).build().unwrap(),
             Shape { opens: true, falls_back: true, ..one },
         ),
-        _ => (new().rate_limit(rate).build().unwrap().boxed(), Shape { limits: true, ..one }),
+        _ => (new().rate_limit(rate).build().unwrap(), Shape { limits: true, ..one }),
     }
 }
 
 /// Makes a call, and checks its result against those of its attempts.
-async fn one_call(rt: Sim, policy: BoxPolicy<u64, u64>, shape: Shape, census: Census) {
+async fn one_call(rt: Sim, policy: Policy<u64>, shape: Shape, census: Census) {
     let outcomes = Arc::new(Mutex::new(Vec::new()));
     let attempts = Arc::new(Mutex::new(Vec::<u32>::new()));
     let own = Census::default();
@@ -166,7 +152,9 @@ async fn one_call(rt: Sim, policy: BoxPolicy<u64, u64>, shape: Shape, census: Ce
     };
     let is_only = below(&rt, 4) == 0;
     let shape = if is_only { Shape { attempts: 1, calls: 1, ..shape } } else { shape };
-    let answer = if is_only { policy.run_once(call).await } else { policy.run(call).await };
+    let run = async { if is_only { policy.run_once(call).await } else { policy.run(call).await } };
+    let answer =
+        if shape.falls_back { Fallback::value(FALLBACK).run(run).await } else { run.await };
 
     assert_eq!(own.now(), 0, "an attempt outlived its call");
     let (outcomes, attempts) = (outcomes.lock().unwrap(), attempts.lock().unwrap());

@@ -8,7 +8,7 @@ use futures_util::FutureExt;
 use mtaio::limit::ConcurrencyLimiter;
 use mtaio::policy::{
     Attempt, CircuitBreaker, Classify, GaveUp, Hedge, Policy, PolicyError, PolicyEvent, Retry,
-    RetryBuilder, Stage, Verdict,
+    RetryBuilder, Verdict,
 };
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_test::{LONG, ms, on_every_runtime};
@@ -50,7 +50,7 @@ fn policy<R: Runtime>(
     permits: &ConcurrencyLimiter,
     attempts: &Count,
     timeout: Duration,
-) -> Policy<impl Stage<u32, String> + Clone + 'static> {
+) -> Policy<String> {
     let attempts = attempts.clone();
     Policy::builder(rt)
         .listener(move |event: &PolicyEvent| {
@@ -79,45 +79,39 @@ enum End {
 
 async fn the_call_is_made_once_however_it_ends<R: Runtime>(rt: R) {
     for end in [End::Late, End::Fails, End::Hangs, End::Panics] {
-        for is_boxed in [false, true] {
-            let breaker = CircuitBreaker::builder(&rt).build().unwrap();
-            let permits = ConcurrencyLimiter::new(&rt, 9).unwrap();
-            let attempts = Count::default();
-            let timeout = if end == End::Hangs { ms(10) } else { LONG };
-            let policy = policy(&rt, &breaker, &permits, &attempts, timeout);
-            let (count, clock) = (Count::default(), rt.clone());
-            let calls = count.clone();
-            let call = async move |attempt: Attempt| {
-                assert_eq!(attempt, Attempt::FIRST);
-                calls.up();
-                match end {
-                    // Longer than the delay of the hedge.
-                    End::Late => clock.sleep(ms(8)).await,
-                    End::Fails => return Err("failed".to_owned()),
-                    End::Hangs => pending().await,
-                    End::Panics => panic!("on purpose"),
-                }
-                Ok(1)
-            };
-            let answer = if is_boxed {
-                AssertUnwindSafe(policy.boxed().run_once(call)).catch_unwind().await
-            } else {
-                AssertUnwindSafe(policy.run_once(call)).catch_unwind().await
-            };
-            match (end, answer) {
-                (End::Late, Ok(answer)) => assert_eq!(answer, Ok(1)),
-                (End::Fails, Ok(answer)) => {
-                    assert_eq!(answer, Err(PolicyError::Failed("failed".to_owned())));
-                }
-                (End::Hangs, Ok(answer)) => {
-                    assert!(matches!(answer, Err(PolicyError::Elapsed(_))), "{answer:?}");
-                }
-                (End::Panics, Err(_)) => {}
-                (_, answer) => panic!("{end:?}: {answer:?}"),
+        let breaker = CircuitBreaker::builder(&rt).build().unwrap();
+        let permits = ConcurrencyLimiter::new(&rt, 9).unwrap();
+        let attempts = Count::default();
+        let timeout = if end == End::Hangs { ms(10) } else { LONG };
+        let policy = policy(&rt, &breaker, &permits, &attempts, timeout);
+        let (count, clock) = (Count::default(), rt.clone());
+        let calls = count.clone();
+        let call = async move |attempt: Attempt| {
+            assert_eq!(attempt, Attempt::FIRST);
+            calls.up();
+            match end {
+                // Longer than the delay of the hedge.
+                End::Late => clock.sleep(ms(8)).await,
+                End::Fails => return Err("failed".to_owned()),
+                End::Hangs => pending().await,
+                End::Panics => panic!("on purpose"),
             }
-            assert_eq!((count.get(), attempts.get()), (1, 1), "{end:?}, boxed: {is_boxed}");
-            assert_eq!(breaker.stats().calls, 1);
+            Ok(1)
+        };
+        let answer = AssertUnwindSafe(policy.run_once(call)).catch_unwind().await;
+        match (end, answer) {
+            (End::Late, Ok(answer)) => assert_eq!(answer, Ok(1)),
+            (End::Fails, Ok(answer)) => {
+                assert_eq!(answer, Err(PolicyError::Failed("failed".to_owned())));
+            }
+            (End::Hangs, Ok(answer)) => {
+                assert!(matches!(answer, Err(PolicyError::Elapsed(_))), "{answer:?}");
+            }
+            (End::Panics, Err(_)) => {}
+            (_, answer) => panic!("{end:?}: {answer:?}"),
         }
+        assert_eq!((count.get(), attempts.get()), (1, 1), "{end:?}");
+        assert_eq!(breaker.stats().calls, 1);
     }
 }
 

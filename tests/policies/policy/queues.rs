@@ -8,8 +8,8 @@ use std::time::Duration;
 use futures_util::future::join;
 use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter};
 use mtaio::policy::{
-    Always, Attempt, BoxPolicy, BreakerSettings, BreakerState, CircuitBreaker, Hedge, Policy,
-    PolicyError, PolicyEvent, PolicySettings, Retry, RetrySettings, Verdict,
+    Always, Attempt, BreakerSettings, BreakerState, CircuitBreaker, Hedge, Policy, PolicyError,
+    PolicyEvent, PolicySettings, Retry, RetrySettings, Verdict,
 };
 use mtaio::time::{Deadline, timeout};
 use mtaio::{Runtime, RuntimeExt};
@@ -31,10 +31,11 @@ fn strict<R: Runtime>(rt: &R) -> CircuitBreaker {
 const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
-fn a_limiter_inside_the_timeout_opens_no_breaker() {
+fn a_deadline_that_passes_in_a_queue_opens_no_breaker() {
     Sim::run(0, |rt| async move {
         let rate = one_per(&rt, 20 * SECOND);
-        let policy = Policy::builder(&rt).settings(&PolicySettings::default(), Always).unwrap();
+        let settings = PolicySettings { deadline: Some(10 * SECOND), ..Default::default() };
+        let policy = Policy::builder(&rt).settings(&settings, Always).unwrap();
         let policy = policy.rate_limit(&rate).build().unwrap();
         let (count, mut late) = (Count::default(), 0);
         while rt.now().as_nanos() < 90 * SECOND.as_nanos() as u64 {
@@ -44,6 +45,7 @@ fn a_limiter_inside_the_timeout_opens_no_breaker() {
                 Err(error) => {
                     assert!(error.is_refused() && error.elapsed().is_some(), "{error}");
                     late += 1;
+                    rt.sleep(SECOND).await;
                 }
             }
         }
@@ -59,8 +61,9 @@ fn a_limiter_outside_the_timeout_takes_no_time_from_the_attempt() {
     Sim::run(0, |rt| async move {
         let rate = one_per(&rt, 20 * SECOND);
         let policy = Policy::builder(&rt)
-            .settings_with(&PolicySettings::default(), Always, |attempt| attempt.rate_limit(&rate))
+            .settings(&PolicySettings::default(), Always)
             .unwrap()
+            .rate_limit(&rate)
             .build()
             .unwrap();
         for seconds in [0, 20, 40] {
@@ -72,12 +75,10 @@ fn a_limiter_outside_the_timeout_takes_no_time_from_the_attempt() {
         assert!(matches!(once, Err(PolicyError::Elapsed(_))), "{once:?}");
         assert_eq!(policy.breaker_stats().unwrap().failures, 1);
         // Its place in the order is checked.
-        let refused =
-            Policy::builder(&rt).settings_with(&PolicySettings::default(), Always, |attempt| {
-                attempt.retry(Retry::builder().any_error().build().unwrap())
-            });
-        let refused = refused.unwrap().build().unwrap_err().to_string();
-        assert!(refused.starts_with("invalid `retry`: inside another `retry`"), "{refused}");
+        let refused = Policy::<String>::builder(&rt).settings(&PolicySettings::default(), Always);
+        let refused = refused.unwrap().retry(Retry::builder().any_error().build().unwrap());
+        let refused = refused.build().unwrap_err().to_string();
+        assert!(refused.starts_with("invalid `retry`: inside `settings`"), "{refused}");
     });
 }
 
@@ -139,8 +140,8 @@ async fn a_hedge_sends_no_call_because_the_first_one_waits<R: Runtime>(rt: R) {
 async fn a_hedge_that_waits_hides_no_slow_call<R: Runtime>(rt: R) {
     let (permits, breaker) = (ConcurrencyLimiter::new(&rt, 1).unwrap(), strict(&rt));
     let hedge = Hedge::after(ms(5)).unwrap();
-    let policy = Policy::builder(&rt).breaker(&breaker).hedge(hedge.clone()).timeout(LONG);
-    let policy = policy.concurrency_limit(&permits).build().unwrap();
+    let policy = Policy::builder(&rt).hedge(hedge.clone()).breaker(&breaker);
+    let policy = policy.concurrency_limit(&permits).timeout(LONG).build().unwrap();
     let clock = rt.clone();
     let slow = async move |_| {
         clock.sleep(ms(40)).await;
@@ -149,21 +150,21 @@ async fn a_hedge_that_waits_hides_no_slow_call<R: Runtime>(rt: R) {
     assert_eq!(policy.run(slow).await, Ok(()));
     assert_eq!((breaker.stats().calls, breaker.stats().slow), (1, 1));
 
-    // The first request exceeds the timeout, and then the second one in the queue.
-    let (rate, breaker) = (one_per(&rt, LONG), strict(&rt));
-    let policy = Policy::builder(&rt).breaker(&breaker).hedge(hedge).timeout(ms(15));
-    let policy = policy.rate_limit(&rate).build().unwrap();
+    // The first request exceeds the timeout, and the limiter rejects the second one.
+    let (rate, breaker) = (one_per(&rt, LONG).max_wait(ms(20)).unwrap(), strict(&rt));
+    let policy = Policy::builder(&rt).hedge(hedge).breaker(&breaker);
+    let policy = policy.rate_limit(&rate).timeout(ms(15)).build().unwrap();
     let late = policy.run(async |_| pending::<Result<(), String>>().await).await.unwrap_err();
     assert!(late.elapsed().is_some() && !late.is_refused(), "{late}");
     assert_eq!((breaker.stats().calls, breaker.stats().failures), (1, 1));
 }
 
 async fn a_call_that_was_never_made_may_be_retried<R: Runtime>(rt: R) {
-    let rate = one_per(&rt, ms(30));
+    let rate = one_per(&rt, ms(30)).max_wait(ms(20)).unwrap();
     // A retry with a classifier function doesn't retry timeouts: the server may have done the work.
     let retry = Retry::constant(ms(1)).max_attempts(20).classify(|_: &String| Verdict::Stop);
     let policy =
-        Policy::builder(&rt).retry(retry.build().unwrap()).timeout(ms(20)).rate_limit(&rate);
+        Policy::builder(&rt).retry(retry.build().unwrap()).rate_limit(&rate).timeout(ms(20));
     let policy = policy.build().unwrap();
     for _ in 0..2 {
         assert_eq!(policy.run(async |_| Ok(1)).await, Ok(1));
@@ -234,10 +235,8 @@ async fn settings_change_under_traffic<R: Runtime>(rt: R) {
     let (retry, breaker) = (Some(retry), Some(breaker));
     let one = PolicySettings { retry, breaker, budget: None, ..Default::default() };
     let other = PolicySettings { breaker: None, timeout: Some(ms(5_000)), ..one.clone() };
-    let policy = Policy::builder(&rt)
-        .settings_with(&one, Always, |attempt| attempt.concurrency_limit(&permits))
-        .unwrap();
-    let policy: BoxPolicy<u32, &str> = policy.build().unwrap().boxed();
+    let policy = Policy::builder(&rt).settings(&one, Always).unwrap().concurrency_limit(&permits);
+    let policy: Policy<&str> = policy.build().unwrap();
     let (alive, is_done) = (Census::default(), Arc::new(AtomicBool::new(false)));
     let callers: Vec<_> = (0..8_u32)
         .map(|number| {

@@ -46,10 +46,10 @@ fn a_rejection_names_the_limiter_and_the_deadline() {
 }
 
 #[test]
-fn a_timeout_says_whether_the_call_was_still_waiting_for_a_limiter() {
+fn a_deadline_says_whether_the_call_was_still_waiting_for_a_limiter() {
     Sim::run(0, |rt| async move {
         let limiter = ConcurrencyLimiter::new(&rt, 1).unwrap();
-        let policy = Policy::builder(&rt).timeout(ms(1_000)).concurrency_limit(&limiter);
+        let policy = Policy::builder(&rt).deadline(ms(1_000)).concurrency_limit(&limiter);
         let policy = policy.build().unwrap();
         let message = async || policy.run(|_| hang()).await.unwrap_err().to_string();
 

@@ -5,8 +5,8 @@ use std::sync::{Arc, Mutex};
 
 use mtaio::RuntimeExt;
 use mtaio::limit::{
-    AcquireError, ConcurrencyLimiter, KeyedRateLimiter, Limiter, Outcome, Rate, RateLimiter,
-    TryAcquireError, WeightError,
+    AcquireError, ConcurrencyLimiter, Limiter, Outcome, Rate, RateLimiter, TryAcquireError,
+    WeightError,
 };
 use mtaio::policy::{Attempt, CircuitBreaker, Limit, Policy, Retry};
 use mtaio::time::Deadline;
@@ -133,8 +133,11 @@ fn a_wait_for_an_inner_limiter_is_not_feedback() {
             assert!(policy.run(async |_| Ok::<_, ()>(())).await.is_ok());
             assert_eq!(told.take(), [Completed(outcome)]);
         }
-        // A timeout in the queue refunds the admission.
-        let policy = Policy::builder(&rt).concurrency_limit(&told).timeout(ms(5)).rate_limit(&rate);
+        // A deadline that passes in the queue refunds the admission.
+        let policy = Policy::builder(&rt)
+            .deadline(ms(5))
+            .concurrency_limit(&told)
+            .rate_limit(&Endless(rate));
         let policy = policy.build().unwrap();
         assert!(policy.run(async |_| Ok::<_, ()>(())).await.unwrap_err().is_refused());
         assert_eq!(told.take(), [Refunded(1)]);
@@ -143,23 +146,25 @@ fn a_wait_for_an_inner_limiter_is_not_feedback() {
 
 /// If the limiter were only notified of timeouts, its limit would fall to 1 and stay there.
 #[test]
-fn a_key_with_a_free_token_has_not_waited() {
+fn a_call_with_a_free_token_has_not_waited() {
     Sim::run(0, async |rt| {
         let told = Told::default();
-        let rate = Rate::per_second(50).unwrap();
-        let tenants = KeyedRateLimiter::<String>::new(&rt, rate, 1).unwrap();
-        let policy = Policy::builder(&rt).concurrency_limit(&told).rate_limit_by_key(&tenants);
-        let policy = policy.timeout(ms(5)).build().unwrap();
-        for (tenant, success, overload) in
-            [("ada", Outcome::Success, Outcome::Ignore), ("ada", Outcome::Ignore, Outcome::Ignore)]
+        let tenant = || {
+            let rate = RateLimiter::new(&rt, Rate::per_second(50).unwrap(), 1).unwrap();
+            let policy = Policy::builder(&rt).concurrency_limit(&told).rate_limit(&rate);
+            policy.timeout(ms(5)).build().unwrap()
+        };
+        let policy = tenant();
+        for (success, overload) in
+            [(Outcome::Success, Outcome::Ignore), (Outcome::Ignore, Outcome::Ignore)]
         {
-            assert!(policy.run_for(tenant, async |_| Ok::<_, ()>(())).await.is_ok());
+            assert!(policy.run(async |_| Ok::<_, ()>(())).await.is_ok());
             assert_eq!(told.take(), [Completed(success)]);
-            let late = policy.run_for(tenant, async |_| pending::<Result<(), ()>>().await).await;
+            let late = policy.run(async |_| pending::<Result<(), ()>>().await).await;
             assert!(!late.unwrap_err().is_refused());
             assert_eq!(told.take(), [Completed(overload)], "a timeout after a wait");
         }
-        let late = policy.run_for("bob", async |_| pending::<Result<(), ()>>().await).await;
+        let late = tenant().run(async |_| pending::<Result<(), ()>>().await).await;
         assert!(late.is_err());
         assert_eq!(told.take(), [Completed(Outcome::Overload)], "a timeout without a wait");
     });
@@ -188,26 +193,28 @@ impl Limiter for Endless {
 fn an_admission_is_refunded_only_if_no_attempt_was_made() {
     Sim::run(0, async |rt| {
         let (told, daily) = (Told::default(), Rate::per_day(1).unwrap());
-        let tenants = KeyedRateLimiter::<String>::new(&rt, daily, 1).unwrap();
+        let [ada, bob] = [(); 2].map(|()| RateLimiter::new(&rt, daily, 1).unwrap());
         let retry = Retry::constant(ms(1)).max_attempts(3).any_error().build().unwrap();
-        let policy = Policy::builder(&rt)
-            .concurrency_limit(&told)
-            .rate_limit_by_key(&tenants)
-            .deadline(ms(20))
-            .retry(retry.clone())
-            .concurrency_limit(&Endless(RateLimiter::new(&rt, daily, 1).unwrap()))
-            .build()
-            .unwrap();
+        let endless = Endless(RateLimiter::new(&rt, daily, 1).unwrap());
+        let policy = |tenant: &RateLimiter| {
+            let policy = Policy::builder(&rt).concurrency_limit(&told).rate_limit(tenant);
+            policy
+                .deadline(ms(20))
+                .retry(retry.clone())
+                .concurrency_limit(&endless)
+                .build()
+                .unwrap()
+        };
         // The first attempt fails, and the second one waits at the deadline.
-        let error = policy.run_for("ada", async |_| Err::<(), _>("busy")).await.unwrap_err();
+        let error = policy(&ada).run(async |_| Err::<(), _>("busy")).await.unwrap_err();
         assert!(error.elapsed().is_some() && !error.is_refused(), "{error}");
         assert_eq!(told.take(), [Completed(Outcome::Ignore)]);
-        assert!(tenants.try_acquire("ada").is_err(), "the token should be spent");
+        assert!(ada.try_acquire().is_err(), "the token should be spent");
         // Here the first attempt waits.
-        let error = policy.run_for("bob", async |_| Err::<(), _>("busy")).await.unwrap_err();
+        let error = policy(&bob).run(async |_| Err::<(), _>("busy")).await.unwrap_err();
         assert!(error.elapsed().is_some() && error.is_refused(), "{error}");
         assert_eq!(told.take(), [Refunded(1)]);
-        assert!(tenants.try_acquire("bob").is_ok(), "the token should be refunded");
+        assert!(bob.try_acquire().is_ok(), "the token should be refunded");
 
         // All attempts are rejected.
         let full = ConcurrencyLimiter::new(&rt, 1).unwrap().max_waiting(0);

@@ -2,17 +2,18 @@
 //! wait for a timer return an error immediately, if they can return one.
 
 use futures::{StreamExt as _, stream};
-use mtaio::policy::{Batcher, BatcherError, BoxPolicy, GaveUp, Policy, PolicyError, Retry};
+use mtaio::policy::{Batcher, BatcherError, GaveUp, Policy, PolicyError, Retry};
 use mtaio::stream::retry_stream;
 use mtaio::time::{Backoff, timeout};
 use mtaio_test::{Host, LONG, Sim, SmolOwn, TokioCurrentThread, block_on, ms, watched};
 
 fn a_pause_ends<H: Host>(name: &'static str) {
-    let policy: BoxPolicy<(), &str> = H::run(async |rt| {
+    let policy: Policy<&str> = H::run(async |rt| {
         let retry = Retry::constant(ms(1)).any_error().build().unwrap();
-        Policy::builder(&rt).retry(retry).timeout(LONG).build().unwrap().boxed()
+        Policy::builder(&rt).retry(retry).timeout(LONG).build().unwrap()
     });
-    let error = watched(name, move || block_on(policy.run(async |_| Err("down")))).unwrap_err();
+    let error =
+        watched(name, move || block_on(policy.run(async |_| Err::<(), _>("down")))).unwrap_err();
     match error {
         PolicyError::Exhausted(retries) => {
             assert_eq!((retries.attempts, retries.reason), (1, GaveUp::RuntimeGone));

@@ -6,13 +6,13 @@ use std::task::{Context, Poll};
 
 use mtaio::limit::{ConcurrencyLimiter, KeyedRateLimiter, OwnedPermit, Rate};
 use mtaio::policy::{
-    Always, BreakerState, CircuitBreaker, Fallback, Hedge, Limit, Policy, PolicyError,
+    Always, BreakerState, Builder, CircuitBreaker, Hedge, Limit, Policy, PolicyError,
     PolicySettings, Retry, tower,
 };
 use mtaio::settings::ServiceSettings;
 use mtaio::time::Deadline;
 use mtaio::{DynRuntime, Runtime, RuntimeExt};
-use mtaio_test::{LONG, lets_others_run, ms, on_every_runtime};
+use mtaio_test::{LONG, eventually, lets_others_run, ms, on_every_runtime};
 use tower_layer::Layer;
 use tower_service::Service;
 
@@ -104,6 +104,10 @@ async fn ask<S: Service<Q>, Q>(service: &mut S, request: Q) -> Result<S::Respons
     service.call(request).await
 }
 
+fn layer(builder: Builder<String>) -> tower::PolicyLayer<String> {
+    builder.build().unwrap().layer()
+}
+
 fn request(value: u32) -> Request {
     Request { value, failures: 0, millis: 0 }
 }
@@ -133,9 +137,34 @@ async fn a_request_without_clone_works_without_retries<R: Runtime>(rt: R) {
         .timeout(LONG)
         .build()
         .unwrap();
-    let mut service = policy.layer().layer(Strict::new(&rt));
+    let mut service = policy.layer_once().layer(Strict::new(&rt));
     assert_eq!(ask(&mut service, Stream(request(1))).await, Ok(1));
     assert_eq!((breaker.stats().calls, permits.stats().in_use), (1, 0));
+}
+
+async fn layer_once_neither_retries_nor_hedges<R: Runtime>(rt: R) {
+    let retry = Retry::constant(ms(1)).any_error().build().unwrap();
+    let policy = Policy::builder(&rt).retry(retry).hedge(Hedge::after(ms(1)).unwrap());
+    let inner = Strict::new(&rt);
+    let calls = inner.calls.clone();
+    let mut service = policy.build().unwrap().layer_once().layer(inner);
+
+    let slow_failure = Stream(Request { failures: 1, millis: 10, ..request(1) });
+    let call = rt.spawn(async move { ask(&mut service, slow_failure).await });
+    assert_eq!(call.await.unwrap(), Err(PolicyError::Failed("call 1".to_owned())));
+    assert_eq!(calls.get(), 1);
+}
+
+async fn layer_once_keeps_the_request_while_it_waits_for_a_limiter<R: Runtime>(rt: R) {
+    let permits = ConcurrencyLimiter::new(&rt, 1).unwrap();
+    let policy = Policy::builder(&rt).concurrency_limit(&permits).build().unwrap();
+    let mut service = policy.layer_once().layer(Strict::new(&rt));
+    let held = permits.try_acquire().unwrap();
+
+    let call = rt.spawn(async move { ask(&mut service, Stream(request(1))).await });
+    eventually(&rt, "the request waits", || permits.stats().waiting == 1).await;
+    drop(held);
+    assert_eq!(call.await.unwrap(), Ok(1));
 }
 
 async fn the_response_future_can_be_spawned<R: Runtime>(rt: R) {
@@ -154,25 +183,24 @@ async fn the_response_future_can_be_spawned<R: Runtime>(rt: R) {
     assert_eq!(permits.stats().in_use, 0);
 }
 
-async fn parts_are_layers<R: Runtime>(rt: R) {
+async fn each_stage_works_in_a_layer<R: Runtime>(rt: R) {
     let slow = Request { millis: 60_000, ..request(1) };
-    let mut service = tower::timeout(&rt, ms(5)).unwrap().layer(Strict::new(&rt));
+    let mut service = layer(Policy::builder(&rt).timeout(ms(5))).layer(Strict::new(&rt));
     let late = ask(&mut service, slow.clone()).await.unwrap_err();
     assert_eq!(late.elapsed().map(|elapsed| elapsed.limit()), Some(ms(5)));
-    assert!(tower::timeout(&rt, ms(0)).is_err());
 
-    let mut service = tower::deadline(&rt, LONG).unwrap().layer(Strict::new(&rt));
+    let mut service = layer(Policy::builder(&rt).deadline(LONG)).layer(Strict::new(&rt));
     assert_eq!(ask(&mut service, request(77)).await, Ok(77));
 
     let retry = Retry::constant(ms(1)).any_error().build().unwrap();
-    let mut service = tower::retry(&rt, retry).layer(Strict::new(&rt));
+    let mut service = layer(Policy::builder(&rt).retry(retry)).layer(Strict::new(&rt));
     assert_eq!(ask(&mut service, Request { failures: 1, ..request(2) }).await, Ok(2));
 
     let breaker =
         CircuitBreaker::builder(&rt).window(1).min_calls(1).open_for(LONG).build().unwrap();
     let inner = Strict::new(&rt);
     let calls = inner.calls.clone();
-    let mut service = tower::breaker(&breaker).layer(inner);
+    let mut service = layer(Policy::builder(&rt).breaker(&breaker)).layer(inner);
     assert!(ask(&mut service, Request { failures: 1, ..request(3) }).await.is_err());
     assert_eq!(breaker.state(), BreakerState::Open);
     let refused = ask(&mut service, request(3)).await;
@@ -180,16 +208,12 @@ async fn parts_are_layers<R: Runtime>(rt: R) {
     assert_eq!(calls.get(), 1);
 
     let permits = ConcurrencyLimiter::new(&rt, 4).unwrap();
-    let limit = tower::limit(Limit::new(&permits).weight(4)).unwrap();
+    let limit = layer(Policy::builder(&rt).limit(Limit::new(&permits).weight(4)));
     assert_eq!(ask(&mut limit.layer(Strict::new(&rt)), request(4)).await, Ok(4));
-    assert!(tower::limit(Limit::new(&permits).weight(0)).is_err());
-
-    let mut service = tower::fallback(Fallback::value(9)).layer(Strict::new(&rt));
-    assert_eq!(ask(&mut service, Request { failures: 1, ..request(5) }).await, Ok(9));
 
     let inner = Strict::new(&rt);
     let calls = inner.calls.clone();
-    let mut service = tower::hedge(&rt, Hedge::after(ms(2)).unwrap()).layer(inner);
+    let mut service = layer(Policy::builder(&rt).hedge(Hedge::after(ms(2)).unwrap())).layer(inner);
     assert_eq!(ask(&mut service, Request { millis: 30, ..request(6) }).await, Ok(6));
     assert_eq!(calls.get(), 2);
 }
@@ -197,7 +221,7 @@ async fn parts_are_layers<R: Runtime>(rt: R) {
 async fn a_loop_over_a_single_stage_yields<R: Runtime>(rt: R) {
     let breaker = CircuitBreaker::builder(&rt).build().unwrap();
     breaker.force_open();
-    let mut service = tower::breaker(&breaker).layer(Strict::new(&rt));
+    let mut service = layer(Policy::builder(&rt).breaker(&breaker)).layer(Strict::new(&rt));
     // The inner service is not called, so it need not be ready.
     let calls = async { while service.call(request(1)).await.is_err() {} };
     lets_others_run(&rt, calls).await;
@@ -235,7 +259,8 @@ async fn a_request_that_is_not_idempotent_is_sent_once<R: Runtime>(rt: R) {
     let error = ask(&mut retry.clone().layer(inner), fails).await.unwrap_err();
     assert_eq!((error, calls.get()), (PolicyError::Failed("call 1".to_owned()), 1));
 
-    let hedge = tower::hedge(&rt, Hedge::after(ms(2)).unwrap()).idempotent_if(is_idempotent);
+    let hedge = layer(Policy::builder(&rt).hedge(Hedge::after(ms(2)).unwrap()))
+        .idempotent_if(is_idempotent);
     for (value, sent) in [(1, 2), (2, 1)] {
         let inner = Strict::new(&rt);
         let calls = inner.calls.clone();
@@ -284,7 +309,7 @@ async fn a_request_that_waits_for_a_limiter_holds_no_ready_service<R: Runtime>(r
     let place = || ConcurrencyLimiter::new(&rt, 1).unwrap();
     let pools = [place(), place(), place()].map(|place| Pool { place, taken: None });
     let permits = ConcurrencyLimiter::new(&rt, 1).unwrap();
-    let once = Policy::builder(&rt).concurrency_limit(&permits).build().unwrap().layer();
+    let once = Policy::builder(&rt).concurrency_limit(&permits).build().unwrap().layer_once();
     let retry = Retry::constant(ms(1)).any_error().build().unwrap();
     let again =
         Policy::builder(&rt).retry(retry).concurrency_limit(&permits).build().unwrap().layer();
@@ -332,12 +357,14 @@ on_every_runtime!(
     each_key_of_a_request_has_its_own_rate,
     each_attempt_waits_for_the_service_to_be_ready,
     a_request_without_clone_works_without_retries,
+    layer_once_neither_retries_nor_hedges,
+    layer_once_keeps_the_request_while_it_waits_for_a_limiter,
     the_response_future_can_be_spawned,
 );
 
 mtaio_test::in_virtual_time!(
     seeds = 10;
-    parts_are_layers,
+    each_stage_works_in_a_layer,
     a_request_that_waits_for_a_limiter_holds_no_ready_service,
     a_request_that_is_not_idempotent_is_sent_once,
 );

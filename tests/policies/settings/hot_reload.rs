@@ -11,8 +11,8 @@ use mtaio::limit::{
     RateRule, RateSettings, ResourceLimiter, ResourceSettings, WindowLimiter,
 };
 use mtaio::policy::{
-    Always, BoxPolicy, BreakerSettings, BudgetSettings, CircuitBreaker, GaveUp, HedgeSettings,
-    Policy, PolicyError, PolicyEvent, PolicySettings, RetrySettings,
+    Always, BreakerSettings, BudgetSettings, CircuitBreaker, GaveUp, HedgeSettings, Policy,
+    PolicyError, PolicyEvent, PolicySettings, RetrySettings,
 };
 use mtaio::settings::{CacheSettings, ServiceSettings, WindowSettings};
 use mtaio::{Runtime, RuntimeExt};
@@ -25,7 +25,7 @@ use mtaio_test::{
 /// The components of a service, all in use.
 #[derive(Clone)]
 struct Parts {
-    policy: BoxPolicy<u32, String>,
+    policy: Policy<String>,
     breaker: CircuitBreaker,
     permits: ConcurrencyLimiter,
     rate: RateLimiter,
@@ -97,7 +97,7 @@ impl Parts {
     fn new<R: Runtime>(rt: &R) -> Self {
         let policy = Policy::builder(rt).settings(&any_policy(rt), Always).unwrap();
         Self {
-            policy: policy.build().unwrap().boxed(),
+            policy: policy.build().unwrap(),
             breaker: {
                 let breaker = CircuitBreaker::builder(rt).build().unwrap();
                 breaker.apply(&any_breaker(rt)).unwrap();
@@ -267,20 +267,15 @@ async fn settings_have_to_fit_the_stages_around_them<R: Runtime>(rt: R) {
     let timeout = Some(ms(500));
     let settings =
         PolicySettings { deadline: None, retry: None, timeout, ..PolicySettings::default() };
-    let policy = Policy::builder(&rt).timeout(ms(1_000)).settings(&settings, Always).unwrap();
+    let policy =
+        Policy::<String>::builder(&rt).deadline(ms(1_000)).settings(&settings, Always).unwrap();
     let policy = policy.build().unwrap();
     let longer = PolicySettings { timeout: Some(ms(2_000)), ..settings.clone() };
     assert_eq!(policy.apply(&longer).unwrap_err().field(), "timeout");
     policy.apply(&settings).unwrap();
 
-    let fixed = Policy::builder(&rt).timeout(LONG).build().unwrap();
+    let fixed = Policy::<String>::builder(&rt).timeout(LONG).build().unwrap();
     assert_eq!(fixed.apply(&settings).unwrap_err().field(), "settings");
-
-    // With two such stages, each would get the other's settings.
-    let deadline = PolicySettings { deadline: Some(LONG), timeout: None, ..settings.clone() };
-    let both = Policy::builder(&rt).settings(&deadline, Always).unwrap();
-    let both = both.settings(&settings, Always).unwrap().build().unwrap();
-    assert_eq!(both.apply(&deadline).unwrap_err().value(), "a policy with several");
 }
 
 /// The budget keeps what calls have deposited.
@@ -318,7 +313,8 @@ async fn a_file_applies_to_all_components_or_to_none<R: Runtime>(rt: R) {
     file.rate_limits.insert(name(), RateSettings { burst: 1, ..any_rate(&rt) });
     file.window_limits.insert(name(), WindowSettings::default());
     file.caches.insert(name(), CacheSettings { capacity: 100, ..Default::default() });
-    let policy_in_use = Policy::builder(&rt).timeout(ms(1_000)).settings(&policy, Always).unwrap();
+    let policy_in_use =
+        Policy::<String>::builder(&rt).deadline(ms(1_000)).settings(&policy, Always).unwrap();
     let policy_in_use = policy_in_use.build().unwrap();
     let rate = file.rate_limit("shop").unwrap().build(&rt).unwrap();
     let window = file.window_limit("shop").unwrap().build(&rt).unwrap();

@@ -8,7 +8,7 @@ use config::{Config, Environment, File, FileFormat};
 use mtaio::cache::DistributedSettings;
 use mtaio::limit::{Rate, RateRule, RateSettings};
 use mtaio::policy::{
-    Always, Attempt, BoxPolicy, BreakerSettings, BreakerState, HedgeSettings, Policy, PolicyError,
+    Always, Attempt, BreakerSettings, BreakerState, HedgeSettings, Policy, PolicyError,
     PolicySettings, Retry, Verdict,
 };
 use mtaio::settings::{ByteSize, HumanDuration, ServiceSettings, SettingsFile};
@@ -32,9 +32,9 @@ async fn a_policy_has_the_stages_of_its_settings<R: Runtime>(rt: R) {
     }"#;
     let classify = |status: &u16| if *status == 404 { Verdict::Stop } else { Verdict::Again };
     let policy = Policy::builder(&rt).settings(&read(settings).unwrap(), classify).unwrap();
-    let policy: BoxPolicy<u32, u16> = policy.build().unwrap().boxed();
+    let policy: Policy<u16> = policy.build().unwrap();
 
-    let failed = policy.run(async |_| Err(404)).await;
+    let failed = policy.run(async |_| Err::<(), _>(404)).await;
     assert_eq!(failed, Err(PolicyError::Failed(404)));
     let result = policy.run(async |attempt: Attempt| match attempt.number() {
         1 => Err(503),
@@ -42,7 +42,7 @@ async fn a_policy_has_the_stages_of_its_settings<R: Runtime>(rt: R) {
     });
     assert_eq!(result.await, Ok(2));
     // The function does not classify timeouts, so this is no retry. It opens the breaker.
-    let late = policy.run(async |_| pending().await).await;
+    let late = policy.run(async |_| pending::<Result<(), _>>().await).await;
     assert!(matches!(late, Err(PolicyError::Elapsed(_))), "{late:?}");
     assert!(matches!(policy.run(async |_| Ok(1)).await, Err(PolicyError::Open(_))));
 }
@@ -63,17 +63,17 @@ async fn a_stage_can_be_left_out<R: Runtime>(rt: R) {
         Ok::<_, String>(())
     });
     assert_eq!((result.await, count.get()), (Ok(()), 2));
-    let failed = policy.run(async |_| Err::<(), _>("down")).await;
-    assert_eq!(failed, Err(PolicyError::Failed("down")));
+    let failed = policy.run(async |_| Err::<(), _>("down".to_owned())).await;
+    assert_eq!(failed, Err(PolicyError::Failed("down".to_owned())));
 }
 
 async fn the_breaker_shows_its_state<R: Runtime>(rt: R) {
     let settings =
         read(r#"{ "breaker": { "window": 4, "open_for": "1h" }, "retry": false }"#).unwrap();
-    let policy = Policy::builder(&rt).settings(&settings, Always).unwrap().build().unwrap();
-    let policy: BoxPolicy<(), u16> = policy.boxed();
+    let policy: Policy<u16> =
+        Policy::builder(&rt).settings(&settings, Always).unwrap().build().unwrap();
     for _ in 0..5 {
-        assert!(policy.run(async |_| Err(503)).await.is_err());
+        assert!(policy.run(async |_| Err::<(), _>(503)).await.is_err());
     }
     let stats = policy.breaker_stats().unwrap();
     assert_eq!((stats.state, stats.opened, stats.refused), (BreakerState::Open, 1, 1));
@@ -81,7 +81,7 @@ async fn the_breaker_shows_its_state<R: Runtime>(rt: R) {
     policy.apply(&PolicySettings { breaker: None, ..settings }).unwrap();
     assert_eq!(policy.breaker_stats(), None);
     let retry = Retry::constant(ms(1)).any_error().build().unwrap();
-    assert_eq!(Policy::builder(&rt).retry(retry).build().unwrap().breaker_stats(), None);
+    assert_eq!(Policy::<u16>::builder(&rt).retry(retry).build().unwrap().breaker_stats(), None);
 }
 
 on_every_runtime!(

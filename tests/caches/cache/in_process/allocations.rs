@@ -60,12 +60,12 @@ fn a_hit_allocates_nothing() {
         let retry = Retry::constant(std::time::Duration::from_secs(1)).any_error().build();
         let policy = Policy::builder(&rt)
             .deadline(std::time::Duration::from_secs(9))
-            .cache(&cache)
             .retry(retry.unwrap())
             .timeout(std::time::Duration::from_secs(1))
             .build()
             .unwrap();
-        assert_eq!(allocations(policy.run_for("a", async |_| Ok::<_, String>(7))), 0);
+        let call = || policy.run(async |_| Ok::<_, String>(7));
+        assert_eq!(allocations(cache.get_or_load("a", call)), 0);
 
         let squares = Arc::new(TtlCache::<u32, u32>::new(&rt, 1_000).unwrap());
         let square = cached(&squares, |n: &u32| *n, async |n: u32| Ok::<_, String>(n * n));

@@ -30,10 +30,10 @@ mod runtime_shutdown;
 mod settings;
 mod slow_loads;
 mod soft_timeout;
-mod stage;
 mod tag_races;
 mod tags;
 mod thread_stress;
+mod with_policy;
 mod yielding;
 
 use mtaio::Runtime;

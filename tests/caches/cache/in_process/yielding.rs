@@ -33,8 +33,8 @@ async fn a_cache_in_the_process<R: Runtime>(rt: R) {
     ends(&rt, || cache.get_or_refresh(&7, load)).await;
     let function = cached(&cache, |key: &u32| *key, async |key: u32| Ok::<_, Infallible>(key));
     ends(&rt, || function.call(7)).await;
-    let policy = Policy::builder(&rt).cache(&cache).build().expect("valid settings");
-    ends(&rt, || policy.run_for(&7, async |_| Ok::<_, String>(1))).await;
+    let policy = Policy::builder(&rt).build().expect("valid settings");
+    ends(&rt, || cache.get_or_load(&7, || policy.run(async |_| Ok::<_, String>(1)))).await;
 }
 
 async fn a_shared_cache<R: Runtime>(rt: R) {

@@ -88,17 +88,26 @@ async fn every_kind_of_component_stays_until_its_last_clone_is_dropped<R: Runtim
     assert_kept_by(&rt, |_| Ok(PolicyCounts::new()), Clone::clone).await;
     assert_kept_by(&rt, |rt| rate(rt).map(Arc::new), Clone::clone).await;
 
-    assert_kept_by(&rt, |rt| Policy::builder(rt).rate_limit(&rate(rt)?).build(), Clone::clone)
-        .await;
-    let guarded =
-        |rt: &DynRuntime| Policy::builder(rt).breaker_with(&breaker(rt)?, |(): &()| true).build();
+    assert_kept_by(
+        &rt,
+        |rt| Policy::<()>::builder(rt).rate_limit(&rate(rt)?).build(),
+        Clone::clone,
+    )
+    .await;
+    let guarded = |rt: &DynRuntime| {
+        Policy::<()>::builder(rt).breaker_with(&breaker(rt)?, |(): &()| true).build()
+    };
     assert_kept_by(&rt, guarded, Clone::clone).await;
-    let fixed = |rt: &DynRuntime| Policy::builder(rt).concurrency_limit(&permits(rt)?).build();
+    let fixed =
+        |rt: &DynRuntime| Policy::<()>::builder(rt).concurrency_limit(&permits(rt)?).build();
     assert_kept_by(&rt, fixed, Clone::clone).await;
-    let adapting = |rt: &DynRuntime| Policy::builder(rt).concurrency_limit(&adaptive(rt)?).build();
+    let adapting =
+        |rt: &DynRuntime| Policy::<()>::builder(rt).concurrency_limit(&adaptive(rt)?).build();
     assert_kept_by(&rt, adapting, Clone::clone).await;
     let standard = |rt: &DynRuntime| {
-        Policy::builder(rt).settings(&PolicySettings::default(), UnlessPermanent)?.build()
+        Policy::<anyhow::Error>::builder(rt)
+            .settings(&PolicySettings::default(), UnlessPermanent)?
+            .build()
     };
     assert_kept_by(&rt, standard, Clone::clone).await;
 }
@@ -142,12 +151,9 @@ async fn a_component_that_all_keys_share_keeps_none_of_them<R: Runtime>(rt: R) {
 async fn new_settings_do_not_count_as_a_clone<R: Runtime>(rt: R) {
     let policies = per_key(&rt, |rt| {
         let (rate, permits) = (rate(rt)?, permits(rt)?);
-        let policy = Policy::builder(rt).settings_with(
-            &PolicySettings::default(),
-            UnlessPermanent,
-            |attempt| attempt.rate_limit(&rate).concurrency_limit(&permits),
-        );
-        policy?.build()
+        let policy = Policy::<anyhow::Error>::builder(rt)
+            .settings(&PolicySettings::default(), UnlessPermanent)?;
+        policy.rate_limit(&rate).concurrency_limit(&permits).build()
     });
     let new = PolicySettings { timeout: Some(ms(50)), ..PolicySettings::default() };
     policies.get(&1).unwrap().apply(&new).unwrap();
@@ -158,7 +164,7 @@ async fn policies_share_a_quota_from_another_map_however_long_it_is_idle<R: Runt
     let quotas = per_key(&rt, rate);
     let of_tenants = quotas.clone();
     let routes: PerKey<u32, Policy<io::Error>> = per_key(&rt, move |rt| {
-        Ok(Policy::builder(rt).rate_limit(&*of_tenants.get(&1)?).build()?)
+        Ok(Policy::<()>::builder(rt).rate_limit(&*of_tenants.get(&1)?).build()?)
     });
     let _first = routes.get(&1).unwrap();
     left_after_idling(&rt, &quotas).await;

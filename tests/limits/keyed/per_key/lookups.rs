@@ -9,7 +9,7 @@ use std::time::Duration;
 use allocation_counter::measure;
 use mtaio::keyed::{InUse, PerKey};
 use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter};
-use mtaio::policy::{BoxPolicy, BreakerState, CircuitBreaker, Policy, PolicyError};
+use mtaio::policy::{BreakerState, CircuitBreaker, Policy, PolicyError};
 use mtaio::{ConfigError, DynRuntime, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::{LONG, in_virtual_time, ms, on_every_runtime};
@@ -101,14 +101,14 @@ fn per_key<R: Runtime, T: InUse + 'static>(
 async fn components_in_use_are_not_evicted<R: Runtime>(rt: R) {
     let breaker = |rt: &DynRuntime| CircuitBreaker::builder(rt).window(1).open_for(LONG).build();
     let breakers = per_key(&rt, breaker);
-    let policies: PerKey<_, BoxPolicy<(), ()>> = per_key(&rt, move |rt| {
+    let policies: PerKey<_, Policy<()>> = per_key(&rt, move |rt| {
         let policy = Policy::builder(rt).breaker(&breaker(rt)?).timeout(LONG);
-        Ok(policy.build()?.boxed())
+        policy.build()
     });
     let permits = per_key(&rt, |rt| ConcurrencyLimiter::new(rt, 1));
     let rates = per_key(&rt, |rt| RateLimiter::new(rt, Rate::per_day(1)?, 1));
     assert!(breakers.get("used").unwrap().run(async { Err::<(), _>(()) }).await.is_err());
-    assert!(policies.get("used").unwrap().run(async |_| Err(())).await.is_err());
+    assert!(policies.get("used").unwrap().run(async |_| Err::<(), _>(())).await.is_err());
     let permit = permits.get("used").unwrap().try_acquire_owned().unwrap();
     let queue = (*permits.get("used").unwrap()).clone();
     let waiting = rt.spawn(async move { queue.acquire().await.map(drop) });

@@ -7,16 +7,16 @@ use std::time::Duration;
 use futures_util::stream;
 use mtaio::keyed::{InUse, PerKey};
 use mtaio::limit::{
-    ConcurrencyLimiter, KeyedRateLimiter, MAX_PAUSE, Metered, Rate, RateLimiter, ResourceLimiter,
-    Window, WindowLimiter,
+    ConcurrencyLimiter, MAX_PAUSE, Metered, Rate, RateLimiter, ResourceLimiter, Window,
+    WindowLimiter,
 };
-use mtaio::policy::{BoxPolicy, Limit, OnlyRetryable, Policy, PolicySettings};
+use mtaio::policy::{Limit, OnlyRetryable, Policy, PolicySettings};
 use mtaio::time::Deadline;
 use mtaio::{ConfigError, DynRuntime, RetryAfter, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 
 type Busy = RetryAfter;
-type Tenant = BoxPolicy<(), Busy>;
+type Tenant = Policy<Busy>;
 type Make<T> = fn(&DynRuntime) -> Result<T, ConfigError>;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -34,7 +34,7 @@ fn bucket(rt: &impl Runtime) -> Result<RateLimiter, ConfigError> {
 
 fn paused<P: Metered + Clone>(rt: &DynRuntime, quota: &P) -> Result<Tenant, ConfigError> {
     let policy = Policy::builder(rt).rate_limit(quota).pause_on_retry_after(quota, MAX_PAUSE);
-    Ok(policy.build()?.boxed())
+    policy.build()
 }
 
 fn per_key<T: InUse + 'static>(
@@ -89,10 +89,11 @@ fn a_quota_in_stages_inside_and_outside_the_settings_is_kept() {
         let quota = quota(rt)?;
         let settings = PolicySettings::default();
         let policy = Policy::builder(rt).rate_limit(&quota);
-        let policy = policy.settings_with(&settings, OnlyRetryable, |attempt| {
-            attempt.pause_on_retry_after(&quota, MINUTE).pause_on_retry_after(&quota, MAX_PAUSE)
-        })?;
-        Ok(policy.build()?.boxed())
+        let policy = policy
+            .settings(&settings, OnlyRetryable)?
+            .pause_on_retry_after(&quota, MINUTE)
+            .pause_on_retry_after(&quota, MAX_PAUSE);
+        policy.build()
     };
     keeps_the_quota(make, is_admitted);
 }
@@ -102,7 +103,7 @@ fn the_rate_of_a_resource_limiter_is_kept() {
     let make: Make<Tenant> = |rt| {
         let both = ResourceLimiter::new(ConcurrencyLimiter::new(rt, 4)?, bucket(rt)?);
         let policy = Policy::builder(rt).limit(Limit::new(&both));
-        Ok(policy.pause_on_retry_after(both.rate(), MAX_PAUSE).build()?.boxed())
+        policy.pause_on_retry_after(both.rate(), MAX_PAUSE).build()
     };
     keeps_the_quota(make, is_admitted);
 }
@@ -128,18 +129,6 @@ fn a_quota_that_two_policies_of_one_key_share_is_kept() {
 }
 
 #[test]
-fn the_quotas_of_a_tenants_users_are_kept() {
-    let make: Make<BoxPolicy<(), Busy, str>> = |rt| {
-        let users = KeyedRateLimiter::<String>::new(rt, Rate::per_day(10)?, 100)?;
-        Ok(Policy::builder(rt).rate_limit_by_key(&users).build()?.boxed_for())
-    };
-    keeps_the_quota(make, async |rt, policy| {
-        let call = policy.run_for("bob", async |_| Ok(()));
-        matches!(Deadline::after(rt, Duration::from_millis(1)).run(rt, call).await, Ok(Ok(())))
-    });
-}
-
-#[test]
 fn a_retry_after_of_an_hour_is_kept() {
     let makes: [Make<Tenant>; 2] = [
         |rt| paused(rt, &RateLimiter::new(rt, Rate::per_second(10)?, 10)?),
@@ -148,7 +137,7 @@ fn a_retry_after_of_an_hour_is_kept() {
     for make in makes {
         Sim::run(0, async |rt| {
             let tenants = per_key(&rt, make);
-            let busy = async |_| Err(RetryAfter::new(60 * MINUTE, "status 429"));
+            let busy = async |_| Err::<(), _>(RetryAfter::new(60 * MINUTE, "status 429"));
             tenants.get("ada").unwrap().run(busy).await.unwrap_err();
 
             idle(&rt, &tenants, 59 * MINUTE).await;

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use futures_util::stream;
 use mtaio::keyed::{InUse, PerKey};
-use mtaio::limit::{KeyedRateLimiter, MAX_PAUSE, Rate, RateLimiter};
-use mtaio::policy::{Policy, Stage};
+use mtaio::limit::{MAX_PAUSE, Rate, RateLimiter};
+use mtaio::policy::Policy;
 use mtaio::{RetryAfter, RuntimeExt};
 use mtaio_sim::Sim;
 
@@ -20,7 +20,7 @@ fn slow() -> Rate {
 }
 
 /// The policy holds the only handles to its limiter.
-fn paused(rt: &Sim) -> Policy<impl Stage<(), RetryAfter> + Clone + use<>> {
+fn paused(rt: &Sim) -> Policy<RetryAfter> {
     let quota = RateLimiter::new(rt, slow(), 100).unwrap();
     Policy::builder(rt).rate_limit(&quota).pause_on_retry_after(&quota, MAX_PAUSE).build().unwrap()
 }
@@ -49,17 +49,6 @@ fn keys_that_share_a_policy_are_evicted() {
     Sim::run(0, async |rt| {
         let shared = Arc::new(paused(&rt));
         shared.run(async |_| Ok(())).await.unwrap();
-        assert_eq!(left_after_idling(&rt, move |_| Arc::clone(&shared)).await, 0);
-    });
-}
-
-#[test]
-fn keys_that_share_a_policy_with_a_keyed_limiter_are_evicted() {
-    Sim::run(0, async |rt| {
-        let users = KeyedRateLimiter::<String>::new(&rt, slow(), 100).unwrap();
-        users.try_acquire("bob").unwrap();
-        let shared = Arc::new(Policy::builder(&rt).rate_limit_by_key(&users).build().unwrap());
-        drop(users);
         assert_eq!(left_after_idling(&rt, move |_| Arc::clone(&shared)).await, 0);
     });
 }

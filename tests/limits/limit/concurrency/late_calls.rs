@@ -167,8 +167,8 @@ fn cut_off_calls_lower_an_adaptive_limit_unless_their_upload_has_stalled() {
             let limiter = warmed_up(&rt).await;
             let policy = Policy::builder(&rt).concurrency_limit(&limiter);
             let policy = match has_timeout {
-                true => policy.timeout(ms(500)).build().unwrap().boxed(),
-                false => policy.build().unwrap().boxed(),
+                true => policy.timeout(ms(500)).build().unwrap(),
+                false => policy.build().unwrap(),
             };
             let hang = move |_| {
                 std::future::poll_fn(move |_| {

@@ -137,7 +137,7 @@ async fn a_batch_has_no_callers_deadline<R: Runtime>(rt: R) {
 
 async fn it_may_run_under_a_policy<R: Runtime>(rt: R) {
     let retry = Retry::constant(ms(1)).any_error().build().unwrap();
-    let policy = Policy::builder(&rt).retry(retry).build().unwrap().boxed();
+    let policy = Policy::builder(&rt).retry(retry).build().unwrap();
     let tries = Count::default();
     let batcher = Batcher::builder_in_order(&rt, async move |numbers: Vec<u32>| {
         let (tries, inputs) = (tries.clone(), numbers.clone());

@@ -32,9 +32,7 @@ fn policies(rt: &impl Runtime) -> Vec<Stored> {
     let outer = deadline().settings(&settings(None), UnlessPermanent).unwrap();
     let shared = breaker(rt);
     let extra = PolicySettings { breaker: None, ..settings(Some(ms(100))) };
-    let extra = Policy::builder(rt)
-        .settings_with(&extra, UnlessPermanent, |attempt| attempt.breaker(&shared))
-        .unwrap();
+    let extra = Policy::builder(rt).settings(&extra, UnlessPermanent).unwrap().breaker(&shared);
     vec![
         deadline().breaker(&breaker(rt)).build().unwrap(),
         deadline().retry(Retry::default()).breaker(&breaker(rt)).build().unwrap(),
@@ -59,16 +57,17 @@ async fn calls_that_miss_the_policys_deadline_open_the_breaker<R: Runtime>(rt: R
     }
 }
 
-async fn a_missed_deadline_counts_behind_a_cache_stage<R: Runtime>(rt: R) {
-    let cache = || Arc::new(TtlCache::<u32, u32>::builder(100).build(&rt).unwrap());
+async fn a_missed_deadline_counts_inside_a_cache_load<R: Runtime>(rt: R) {
+    let new_cache = || Arc::new(TtlCache::<u32, u32>::builder(100).build(&rt).unwrap());
+    let cache = new_cache();
     let breaker = breaker(&rt);
-    let policy = Policy::builder(&rt).deadline(ms(100)).cache(&cache()).breaker(&breaker);
-    let policy = policy.build().unwrap();
-    let call = |key: &'static u32| policy.run_for(key, |_| pending::<Result<u32, String>>());
+    let policy = Policy::builder(&rt).deadline(ms(100)).breaker(&breaker).build().unwrap();
+    let load = || policy.run(|_| pending::<Result<u32, String>>());
+    let call = |key: &'static u32| cache.get_or_load(key, load);
 
     // A caller's shorter deadline doesn't count, even if it comes through another cache's load.
     Deadline::after(&rt, ms(80)).attach(call(&1)).await.unwrap_err();
-    let outer = cache();
+    let outer = new_cache();
     Deadline::after(&rt, ms(80)).attach(outer.get_or_load(&2, || call(&2))).await.unwrap_err();
     assert_eq!(breaker.stats().calls, 0);
 
@@ -174,7 +173,7 @@ on_every_runtime!(seeds = 5; an_idle_breaker_is_half_open_once_it_would_admit_a_
 in_virtual_time!(
     seeds = 20;
     calls_that_miss_the_policys_deadline_open_the_breaker,
-    a_missed_deadline_counts_behind_a_cache_stage,
+    a_missed_deadline_counts_inside_a_cache_load,
     a_deadline_counts_if_it_ends_an_inner_timeout,
     a_callers_shorter_deadline_or_cancellation_does_not_count,
     a_call_that_queued_for_most_of_the_deadline_does_not_count,

@@ -11,7 +11,7 @@ use super::{Calls, DOWN, Fault, Mode, Reply, Servers, UP};
 fn budgeted(rt: &impl Runtime, budget: &RetryBudget) -> Calls {
     let retry =
         Retry::constant(ms(100)).max_attempts(4).budget(budget).any_error().build().unwrap();
-    Policy::builder(rt).retry(retry).build().unwrap().boxed()
+    Policy::builder(rt).retry(retry).build().unwrap()
 }
 
 fn empty_budget() -> RetryBudget {
@@ -76,7 +76,7 @@ fn a_hedge_is_never_free() {
         let endpoints = servers.endpoints();
         let retry = Retry::builder().budget(&budget).any_error().build().unwrap();
         let hedge = Hedge::after(ms(20)).unwrap().budget(&budget);
-        let policy = Policy::builder(&rt).retry(retry).hedge(hedge).build().unwrap().boxed();
+        let policy = Policy::builder(&rt).retry(retry).hedge(hedge).build().unwrap();
         assert_eq!(servers.call(&endpoints, &policy).await, Ok(0));
         assert_eq!(servers.asked(), [0]);
     });

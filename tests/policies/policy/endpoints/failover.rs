@@ -19,7 +19,7 @@ async fn concurrent_calls_all_reach_the_endpoint_that_is_up<R: Runtime>(rt: R) {
     let servers = Servers::new(&rt, &[DOWN, throttles(60_000), Mode::Up(1)]);
     let endpoints = Endpoints::least_busy(0..3).build(&rt).unwrap();
     let retry = Retry::builder().only_retryable().build().unwrap();
-    let policy: Calls = Policy::builder(&rt).retry(retry).build().unwrap().boxed();
+    let policy: Calls = Policy::builder(&rt).retry(retry).build().unwrap();
     let tasks = (0..50).map(|_| {
         let (servers, endpoints, policy) = (servers.clone(), endpoints.clone(), policy.clone());
         rt.spawn(async move { servers.call(&endpoints, &policy).await })
@@ -59,7 +59,7 @@ fn a_hedge_goes_to_another_endpoint_and_only_an_overtaken_attempt_counts() {
         let servers = Servers::new(&rt, &[Mode::Up(60), Mode::Up(20)]);
         let endpoints = servers.endpoints();
         let policy = Policy::builder(&rt).hedge(Hedge::after(ms(50)).unwrap()).build();
-        let policy = policy.unwrap().boxed();
+        let policy = policy.unwrap();
         assert_eq!(servers.call(&endpoints, &policy).await, Ok(0));
         assert_eq!((servers.log(), failures(&endpoints)), (vec![(0, 0), (1, 50)], vec![0, 0]));
 
@@ -159,7 +159,7 @@ fn a_second_failover_is_charged_to_the_retry_budget() {
         let servers = Servers::new(&rt, &[DOWN, DOWN, UP]);
         let budget = RetryBudget::builder(0.5).build().unwrap();
         let retry = Retry::builder().budget(&budget).any_error().build().unwrap();
-        let policy = Policy::builder(&rt).retry(retry).build().unwrap().boxed();
+        let policy = Policy::builder(&rt).retry(retry).build().unwrap();
         let endpoints = servers.endpoints();
         for call in 0..4 {
             assert_eq!(servers.call(&endpoints, &policy).await.is_ok(), call % 2 == 1);
@@ -172,11 +172,12 @@ fn a_rejection_by_the_policys_own_limiter_is_retried_with_a_backoff() {
     Sim::run(0, |rt| async move {
         let servers = Servers::new(&rt, &[UP, UP]);
         let rate = RateLimiter::new(&rt, Rate::per_second(10).unwrap(), 1).unwrap();
+        let rate = rate.max_wait(ms(10)).unwrap();
         rate.try_acquire().unwrap();
         let retry = Retry::constant(ms(300)).any_error().build().unwrap();
-        let policy = Policy::builder(&rt).retry(retry).timeout(ms(10)).rate_limit(&rate);
-        servers.call(&servers.endpoints(), &policy.build().unwrap().boxed()).await.unwrap();
-        assert_eq!(servers.log(), [(0, 310)]);
+        let policy = Policy::builder(&rt).retry(retry).rate_limit(&rate).timeout(ms(10));
+        servers.call(&servers.endpoints(), &policy.build().unwrap()).await.unwrap();
+        assert_eq!(servers.log(), [(0, 300)]);
     });
 }
 
@@ -185,7 +186,7 @@ fn the_policys_breaker_does_not_open_while_calls_fail_over() {
     Sim::run(0, |rt| async move {
         let servers = Servers::new(&rt, &[DOWN, DOWN, UP]);
         let policy = Policy::builder(&rt).settings(&PolicySettings::default(), OnlyRetryable);
-        let (endpoints, policy) = (servers.endpoints(), policy.unwrap().build().unwrap().boxed());
+        let (endpoints, policy) = (servers.endpoints(), policy.unwrap().build().unwrap());
         for _ in 0..20 {
             assert_eq!(servers.call(&endpoints, &policy).await, Ok(2));
         }

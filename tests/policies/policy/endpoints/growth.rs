@@ -123,14 +123,17 @@ fn work_of_calls(builder: EndpointsBuilder<usize>, trouble: Trouble) -> Work {
         let every_call = RetryBudget::builder(1.0).build().unwrap();
         let hedge = Hedge::after(ms(10)).unwrap().budget(&every_call);
         let policy = Policy::builder(&rt).retry(retry).hedge(hedge);
-        let policy: Calls = policy.build().unwrap().boxed();
+        let policy: Calls = policy.build().unwrap();
 
         // This also locks each endpoint's mutex, which on macOS allocates the first time.
         let count = endpoints.stats().endpoints.len();
         if has_ejections {
             let ejected = if trouble == Trouble::OneIsLeft { count - 1 } else { count / 2 };
             for _ in 0..ejected {
-                endpoints.run_once(&policy, async |_, _| Err(Fault::Down)).await.unwrap_err();
+                endpoints
+                    .run_once(&policy, async |_, _| Err::<(), _>(Fault::Down))
+                    .await
+                    .unwrap_err();
             }
             let stats = endpoints.stats().endpoints;
             assert_eq!(stats.iter().filter(|endpoint| endpoint.is_ejected).count(), ejected);
@@ -203,7 +206,7 @@ fn work_of_waiting(builder: EndpointsBuilder<usize>, may_wait: bool) -> Work {
             Ok(endpoint.rate_limit(&rate))
         });
         let endpoints = endpoints.build(&rt).unwrap();
-        let policy: Calls = Policy::builder(&rt).build().unwrap().boxed();
+        let policy: Calls = Policy::builder(&rt).build().unwrap();
 
         let call = async {
             let reply = endpoints.run(&policy, async |server, _| Ok(*server)).await;

@@ -61,7 +61,7 @@ fn a_hedge_reaches_an_ejected_endpoint_but_not_a_removed_one() {
         let servers = Servers::new(&rt, &[Mode::Up(500), UP]);
         let endpoints = servers.endpoints();
         let hedge = Hedge::after(ms(100)).unwrap();
-        let policy = Policy::builder(&rt).hedge(hedge).build().unwrap().boxed();
+        let policy = Policy::builder(&rt).hedge(hedge).build().unwrap();
 
         endpoints.handles()[1].eject();
         assert_eq!(servers.call(&endpoints, &policy).await, Ok(1));

@@ -107,10 +107,10 @@ fn the_policys_time_limits_count_against_an_endpoint_but_the_callers_do_not() {
         let retry = || Retry::builder().any_error().build().unwrap();
         let deadline = || Policy::builder(&rt).deadline(ms(1_500));
         let policies: [Calls; 3] = [
-            Policy::builder(&rt).timeout(ms(1_000)).build().unwrap().boxed(),
-            deadline().build().unwrap().boxed(),
+            Policy::builder(&rt).timeout(ms(1_000)).build().unwrap(),
+            deadline().build().unwrap(),
             // The second endpoint gets only the remaining 500 ms.
-            deadline().retry(retry()).timeout(ms(1_000)).build().unwrap().boxed(),
+            deadline().retry(retry()).timeout(ms(1_000)).build().unwrap(),
         ];
         for policy in &policies {
             for builder in [servers.builder(), servers.builder().timeout(ms(9_000))] {

@@ -29,7 +29,7 @@ fn a_call_spills_over_if_the_wait_is_too_long_and_otherwise_waits_for_its_first_
     Sim::run(0, |rt| async move {
         let servers = Servers::new(&rt, &[UP, UP]);
         let endpoints = paced(&servers, ms(600)).build(&rt).unwrap();
-        let policy = Policy::builder(&rt).build().unwrap().boxed();
+        let policy = Policy::builder(&rt).build().unwrap();
         join_all((0..5).map(|_| servers.call_once(&endpoints, &policy))).await;
         let mut log = servers.log();
         log.sort_unstable();
@@ -48,7 +48,7 @@ fn waiting_for_a_limit_is_not_a_failure_of_the_endpoint() {
 
         // The endpoints' own timeout starts after the wait.
         let endpoints = paced(&servers, ms(900)).timeout(ms(300)).build(&rt).unwrap();
-        let policy = Policy::builder(&rt).build().unwrap().boxed();
+        let policy = Policy::builder(&rt).build().unwrap();
         let replies = join_all((0..2).map(|_| servers.call(&endpoints, &policy))).await;
         assert_eq!(replies, [Ok(0), Ok(0)]);
         servers.set(0, Mode::Hangs);

@@ -17,7 +17,7 @@ use std::future::pending;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use mtaio::policy::{BoxPolicy, Endpoints, EndpointsBuilder, Policy, PolicyError, Retry};
+use mtaio::policy::{Endpoints, EndpointsBuilder, Policy, PolicyError, Retry};
 use mtaio::{DynRuntime, Instant, Retryable, Runtime, RuntimeExt};
 use mtaio_test::ms;
 
@@ -60,7 +60,7 @@ impl Retryable for Fault {
     }
 }
 
-type Calls = BoxPolicy<usize, Fault>;
+type Calls = Policy<Fault>;
 type Reply = Result<usize, PolicyError<Fault>>;
 
 /// Numbered servers, and a log of their requests.
@@ -124,7 +124,7 @@ impl Servers {
 /// Four attempts of 1 s each, with a backoff of 100 ms.
 fn retrying(rt: &impl Runtime) -> Calls {
     let retry = Retry::constant(ms(100)).max_attempts(4).only_retryable().build().unwrap();
-    Policy::builder(rt).retry(retry).timeout(ms(1_000)).build().unwrap().boxed()
+    Policy::builder(rt).retry(retry).timeout(ms(1_000)).build().unwrap()
 }
 
 fn failures(endpoints: &Endpoints<usize>) -> Vec<u64> {

@@ -42,9 +42,9 @@ async fn scenario(rt: Sim, is_balanced: bool, is_hedged: bool) {
     let policy = Policy::builder(&rt).deadline(ms(10_000)).retry(retry);
     let policy: Calls = if is_hedged {
         let hedge = Hedge::after(ms(200)).unwrap().budget(&budget);
-        policy.hedge(hedge).timeout(ms(1_000)).build().unwrap().boxed()
+        policy.hedge(hedge).timeout(ms(1_000)).build().unwrap()
     } else {
-        policy.timeout(ms(1_000)).build().unwrap().boxed()
+        policy.timeout(ms(1_000)).build().unwrap()
     };
 
     let phase_at = |time: Instant| (time - Instant::ZERO).as_millis() as usize / PHASE as usize;

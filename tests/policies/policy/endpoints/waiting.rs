@@ -35,7 +35,7 @@ fn one_at_a_time(builder: EndpointsBuilder<usize>) -> EndpointsBuilder<usize> {
 /// Three attempts within `deadline` milliseconds.
 fn within(rt: &impl Runtime, deadline: u64) -> Calls {
     let retry = Retry::constant(ms(100)).only_retryable().build().unwrap();
-    Policy::builder(rt).deadline(ms(deadline)).retry(retry).build().unwrap().boxed()
+    Policy::builder(rt).deadline(ms(deadline)).retry(retry).build().unwrap()
 }
 
 fn millis(rt: &Sim) -> u128 {
@@ -136,7 +136,7 @@ fn a_call_does_not_wait_out_max_wait_for_a_key_that_is_paused_or_ejected() {
             let policy = within(&rt, 10 * MINUTE);
             let first = keys.run_once(&policy, async |_, _| {
                 rt.sleep(ms(50)).await;
-                Err(fault)
+                Err::<(), _>(fault)
             });
             let second = keys.run(&policy, async |key, _| Ok(*key));
             assert_eq!((futures::join!(first, second).1, millis(&rt)), (Ok(1), 50));
@@ -218,7 +218,7 @@ fn the_bounds_on_waiting_calls_still_shed_load() {
             let permits = ConcurrencyLimiter::new(endpoint.runtime(), 1)?.max_waiting(2);
             Ok(endpoint.concurrency_limit(&permits))
         });
-        let policy = Policy::builder(&rt).build().unwrap().boxed();
+        let policy = Policy::builder(&rt).build().unwrap();
         let replies = spawn_calls(&servers, &endpoints.build(&rt).unwrap(), &policy, 30).await;
         let is_full =
             |reply: &&Reply| matches!(reply, Err(PolicyError::Limited(AcquireError::Full { .. })));

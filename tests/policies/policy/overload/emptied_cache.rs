@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use mtaio::limit::ConcurrencyLimiter;
-use mtaio::policy::{BoxPolicy, CircuitBreaker, Hedge, Policy};
+use mtaio::policy::{CircuitBreaker, Hedge, Policy};
 use mtaio::{Runtime, RuntimeExt, TtlCache};
 use mtaio_sim::Sim;
 use mtaio_sim::net::Net;
@@ -30,15 +30,15 @@ enum Stalled {
     Origin,
 }
 
-fn policy(rt: &Sim, is_limited: bool) -> BoxPolicy<(), Unavailable> {
+fn policy(rt: &Sim, is_limited: bool) -> Policy<Unavailable> {
     let breaker = CircuitBreaker::builder(rt).open_for(ms(5_000)).build().unwrap();
     let policy = Policy::builder(rt).hedge(Hedge::after(ms(350)).unwrap()).breaker(&breaker);
     if !is_limited {
-        return policy.timeout(ms(1_000)).build().unwrap().boxed();
+        return policy.timeout(ms(1_000)).build().unwrap();
     }
 
     let limiter = ConcurrencyLimiter::new(rt, 6).unwrap().max_wait(ms(1_000)).unwrap();
-    policy.concurrency_limit(&limiter).timeout(ms(1_000)).build().unwrap().boxed()
+    policy.concurrency_limit(&limiter).timeout(ms(1_000)).build().unwrap()
 }
 
 /// Returns the share of the calls that succeed before a stall of 30 s, and from a minute after it.

@@ -1,13 +1,12 @@
 //! Overloads with known outcomes. Each asserts the median over the seeds.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use mtaio::limit::{
     Adaptation, AdaptiveConcurrency, ConcurrencyLimiter, Limiter, Outcome, Rate, RateLimiter,
     ResourceLimiter,
 };
-use mtaio::policy::{BoxPolicy, CircuitBreaker, Hedge, Policy, Retry};
+use mtaio::policy::{CircuitBreaker, Hedge, Policy, Retry};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::ms;
@@ -19,7 +18,7 @@ use mtaio_test::overload::{
 
 use super::scores::measure;
 
-type Calls = BoxPolicy<Duration, Unavailable>;
+type Calls = Policy<Unavailable>;
 
 const UNLIMITED: u32 = 10_000;
 
@@ -44,7 +43,7 @@ async fn send(rt: &Sim, traffic: &Traffic, policy: Calls) -> Timeline {
 
 fn limited<P: Limiter + Clone>(rt: &Sim, limiter: &P) -> Calls {
     let policy = Policy::builder(rt).deadline(ms(5_000)).concurrency_limit(limiter);
-    policy.timeout(ms(2_000)).build().unwrap().boxed()
+    policy.timeout(ms(2_000)).build().unwrap()
 }
 
 fn adaptive(rt: &Sim) -> AdaptiveConcurrency {
@@ -129,7 +128,7 @@ fn a_breaker_opens_if_the_service_behind_a_full_queue_hangs() {
             .breaker(&breaker)
             .concurrency_limit(&ConcurrencyLimiter::new(&rt, 4).unwrap())
             .timeout(ms(1_000));
-        let timeline = send(&rt, &traffic, policy.build().unwrap().boxed()).await;
+        let timeline = send(&rt, &traffic, policy.build().unwrap()).await;
         [breaker.stats().opened as f64, timeline.success_rate(120..150)]
     });
     assert!(opened.0[0] >= 1.0 && after.median() >= 0.99);
@@ -146,7 +145,7 @@ fn a_slow_spell_does_not_throttle_an_unlimited_service() {
     };
     let [lost] = measure(["slow spell: lost after it"], async |rt| {
         let policy = Policy::builder(&rt).deadline(ms(5_000)).concurrency_limit(&adaptive(&rt));
-        let timeline = send(&rt, &traffic, policy.build().unwrap().boxed()).await;
+        let timeline = send(&rt, &traffic, policy.build().unwrap()).await;
         [1.0 - timeline.success_rate(90..traffic.seconds)]
     });
     assert!(lost.median() < 0.01);
@@ -165,7 +164,7 @@ fn an_adaptive_limit_falls_if_the_deadline_cuts_off_every_call() {
     let [goodput] = measure(["lost workers: calls per second"], async |rt| {
         let limiter = adaptive(&rt).max_waiting(0);
         let policy = Policy::builder(&rt).deadline(ms(1_000)).concurrency_limit(&limiter);
-        [send(&rt, &traffic, policy.build().unwrap().boxed()).await.goodput(50..140)]
+        [send(&rt, &traffic, policy.build().unwrap()).await.goodput(50..140)]
     });
     assert!(goodput.median() >= 38.0);
 }
@@ -177,7 +176,7 @@ fn routes_that_hang_do_not_throttle_the_healthy_ones() {
     let [lost] = measure(["partial outage: healthy calls lost"], async |rt| {
         let limiter = adaptive(&rt).max_waiting(0);
         let policy = Policy::builder(&rt).deadline(ms(1_000)).concurrency_limit(&limiter);
-        let policy = Arc::<Calls>::new(policy.build().unwrap().boxed());
+        let policy = Arc::<Calls>::new(policy.build().unwrap());
         let hanging = Traffic {
             rate: 9.0 * traffic.rate,
             disturbance: Hang,
@@ -228,7 +227,7 @@ fn max_wait_keeps_a_rate_limit_useful_under_a_deadline() {
         let rate = RateLimiter::new(&rt, Rate::per_second(50).unwrap(), 10).unwrap();
         let rate = rate.max_wait(ms(1_000)).unwrap();
         let policy = Policy::builder(&rt).deadline(ms(5_000)).rate_limit(&rate);
-        [send(&rt, &traffic, policy.build().unwrap().boxed()).await.success_rate(10..40)]
+        [send(&rt, &traffic, policy.build().unwrap()).await.success_rate(10..40)]
     });
     assert!(served.median() >= 0.45);
 }
@@ -242,7 +241,7 @@ fn hedges_do_not_throttle_a_healthy_service() {
             .deadline(ms(5_000))
             .hedge(Hedge::after(ms(200)).unwrap())
             .concurrency_limit(&adaptive(&rt));
-        [send(&rt, &traffic, policy.build().unwrap().boxed()).await.success_rate(0..90)]
+        [send(&rt, &traffic, policy.build().unwrap()).await.success_rate(0..90)]
     });
     assert!(served.median() >= 0.999);
 }
@@ -255,7 +254,7 @@ fn impatient_callers_do_not_throttle_the_patient_ones() {
         let limiter = adaptive(&rt);
         let policy = |millis| {
             let policy = Policy::builder(&rt).deadline(ms(millis)).concurrency_limit(&limiter);
-            Arc::<Calls>::new(policy.build().unwrap().boxed())
+            Arc::<Calls>::new(policy.build().unwrap())
         };
         let (patient, impatient) = (policy(5_000), policy(150));
 

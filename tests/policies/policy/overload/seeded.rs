@@ -122,9 +122,9 @@ impl Case {
         let limit = Limit::new(limit).learning(|_: &Unavailable| Outcome::Overload);
         let mut settings = self.settings.clone();
         let callers_deadline = settings.deadline.take_if(|_| self.is_cached);
-        let policy = Policy::builder(rt)
-            .settings_with(&settings, Always, |attempt| attempt.limit(limit).rate_limit(rate));
-        let policy = Arc::new(policy.unwrap().build().unwrap());
+        let policy =
+            Policy::builder(rt).settings(&settings, Always).unwrap().limit(limit).rate_limit(rate);
+        let policy = Arc::new(policy.build().unwrap());
         let has_limits = matches!(self.call, CallKind::Endpoints);
         let permits = self.traffic.service.workers / 2;
         let endpoints = Endpoints::least_busy([(), ()]).configure(move |(), endpoint| {

@@ -300,7 +300,7 @@ where
             ..PolicySettings::default()
         };
         let policy = Policy::builder(&rt).settings(&settings, classify).expect("valid settings");
-        let policy = policy.build().expect("valid settings").into_dyn::<E>();
+        let policy = policy.build().expect("valid settings");
         let endpoints = Endpoints::in_order([0, 1]).build(&rt).expect("valid settings");
         let call = async || {
             rt.sleep(ms(rt.entropy() % 80)).await;

@@ -100,12 +100,12 @@ fn time_in_the_queue_of_the_policys_limiter_does_not_count() {
     for (queued, opens) in [(secs(1), true), (ms(2_500), false), (secs(4), false)] {
         Sim::run(0, |rt| async move {
             let limiter = ConcurrencyLimiter::new(&rt, 1).unwrap();
-            let policy =
-                Policy::builder(&rt).settings_with(&PolicySettings::default(), Always, |attempt| {
-                    attempt.concurrency_limit(&limiter)
-                });
-            let policy = policy.unwrap().build().unwrap().max_silence(LIMIT).unwrap();
-            let guard = Guard::Policy(policy.boxed());
+            let policy = Policy::builder(&rt)
+                .settings(&PolicySettings::default(), Always)
+                .unwrap()
+                .concurrency_limit(&limiter);
+            let policy = policy.build().unwrap().max_silence(LIMIT).unwrap();
+            let guard = Guard::Policy(policy);
             let dependency = responding(&rt, secs(5));
 
             for round in 0..40 {

@@ -11,9 +11,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use mtaio::Runtime;
-use mtaio::policy::{
-    Always, BoxPolicy, CircuitBreaker, Endpoints, HedgeSettings, Policy, PolicySettings,
-};
+use mtaio::policy::{Always, CircuitBreaker, Endpoints, HedgeSettings, Policy, PolicySettings};
 use mtaio_test::callers::Dependency;
 
 const LIMIT: Duration = secs(10);
@@ -22,10 +20,10 @@ const fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)
 }
 
-type Calls = BoxPolicy<(), io::Error>;
+type Calls = Policy<io::Error>;
 
 fn standard(rt: &impl Runtime) -> Calls {
-    Policy::standard(rt, Always).boxed()
+    Policy::standard(rt, Always)
 }
 
 fn hedging(after: Duration) -> PolicySettings {

@@ -2,10 +2,7 @@
 
 use futures::{StreamExt, TryStreamExt, stream};
 use mtaio::limit::ConcurrencyLimiter;
-use mtaio::policy::{
-    Always, Attempt, Cost, Fallback, Hedge, Next, Once, Policy, PolicyEvent, PolicySettings, Stage,
-    Stageable,
-};
+use mtaio::policy::{Always, Cost, Fallback, Hedge, Policy, PolicyEvent, PolicySettings};
 use mtaio::time::{Deadline, TimeLimit, timeout};
 use mtaio_sim::Sim;
 use mtaio_test::on_every_runtime;
@@ -59,7 +56,7 @@ fn a_source_may_borrow() {
 fn failures_are_retried_until_the_first_item_and_never_after() {
     Sim::run(0, async |rt| {
         let server = Server::new(&rt);
-        let policy = Policy::builder(&rt).retry(retry()).timeout(ms(50)).build().unwrap().boxed();
+        let policy = Policy::builder(&rt).retry(retry()).timeout(ms(50)).build().unwrap();
         let mut reply = server.call(&policy, &[&[Fail, Item(9)], &[Hang], BREAKS]).await.unwrap();
         assert_eq!(read(&mut reply).await, (vec![1, 2, 3], Some(BROKEN)));
         assert_eq!((server.requests(), server.open.most(), server.open.now()), (3, 1, 0));
@@ -74,7 +71,7 @@ fn a_hedge_races_for_the_first_item_and_its_loser_holds_nothing() {
     Sim::run(0, async |rt| {
         let (server, permits) = (Server::new(&rt), ConcurrencyLimiter::new(&rt, 2).unwrap());
         let policy = Policy::builder(&rt).hedge(Hedge::after(ms(10)).unwrap());
-        let policy = policy.concurrency_limit(&permits).build().unwrap().boxed();
+        let policy = policy.concurrency_limit(&permits).build().unwrap();
         let scripts: [Script; 2] = [&[Wait(30), Item(9)], &[Item(1), Wait(100), Item(2)]];
         let mut reply = server.call(&policy, &scripts).await.unwrap();
         assert_eq!((permits.stats().in_use, server.open.now()), (1, 1));
@@ -88,13 +85,13 @@ fn a_fallback_replaces_only_a_stream_that_never_started() {
     Sim::run(0, async |rt| {
         let (server, permits) = (Server::new(&rt), ConcurrencyLimiter::new(&rt, 1).unwrap());
         let canned = Fallback::with(async |_: Error| Ok(Reply::new(stream::iter([Ok(7)]))));
-        let policy = Policy::builder(&rt).fallback(canned).concurrency_limit(&permits);
-        let policy = policy.build().unwrap().boxed();
-        let mut reply = server.call(&policy, &[&[Fail]]).await.unwrap();
+        let policy = Policy::builder(&rt).concurrency_limit(&permits);
+        let policy = policy.build().unwrap();
+        let mut reply = canned.run(server.call(&policy, &[&[Fail]])).await.unwrap();
         assert_eq!(permits.stats().in_use, 0);
         assert_eq!(read(&mut reply).await, (vec![7], None));
 
-        let mut reply = server.call(&policy, &[BREAKS]).await.unwrap();
+        let mut reply = canned.run(server.call(&policy, &[BREAKS])).await.unwrap();
         assert_eq!(read(&mut reply).await, (vec![1, 2, 3], Some(BROKEN)));
     });
 }
@@ -103,40 +100,14 @@ fn a_fallback_replaces_only_a_stream_that_never_started() {
 fn a_fallback_can_stream_under_another_policy() {
     Sim::run(0, async |rt| {
         let (server, permits) = (Server::new(&rt), ConcurrencyLimiter::new(&rt, 1).unwrap());
-        let backup = Policy::builder(&rt).concurrency_limit(&permits).build().unwrap().boxed();
+        let backup = Policy::builder(&rt).concurrency_limit(&permits).build().unwrap();
         let other = server.clone();
         let fallback = Fallback::with(async move |_: Error| other.call(&backup, &[WHOLE]).await);
-        let policy = Policy::builder(&rt).fallback(fallback).build().unwrap().boxed();
-        let mut reply = server.call(&policy, &[&[Fail]]).await.unwrap();
+        let policy = Policy::builder(&rt).build().unwrap();
+        let mut reply = fallback.run(server.call(&policy, &[&[Fail]])).await.unwrap();
         assert_eq!(permits.stats().in_use, 1);
         assert_eq!(read(&mut reply).await, (vec![1, 2, 3], None));
         assert_eq!(permits.stats().in_use, 0);
-    });
-}
-
-#[test]
-fn a_stream_that_a_custom_stage_discards_releases_its_permit() {
-    struct Twice;
-
-    impl Stageable for Twice {
-        type Calls = Once;
-    }
-
-    impl Stage<Reply, &'static str> for Twice {
-        async fn call<N>(&self, attempt: Attempt, next: N) -> Result<Reply, Error>
-        where
-            N: Next<Reply, &'static str>,
-        {
-            drop(next.clone().call(attempt).await);
-            next.call(attempt).await
-        }
-    }
-
-    Sim::run(0, async |rt| {
-        let (server, permits) = (Server::new(&rt), ConcurrencyLimiter::new(&rt, 1).unwrap());
-        let policy = Policy::builder(&rt).stage(Twice).concurrency_limit(&permits);
-        let _reply = server.call(&policy.build().unwrap().boxed(), &[WHOLE]).await.unwrap();
-        assert_eq!((permits.stats().in_use, server.requests()), (1, 2));
     });
 }
 
@@ -145,7 +116,7 @@ fn timeouts_and_deadlines_end_at_the_first_item() {
     Sim::run(0, async |rt| {
         let server = Server::new(&rt);
         let policy = Policy::builder(&rt).deadline(ms(20)).timeout(ms(10)).idle_timeout(ms(100));
-        let policy = policy.build().unwrap().boxed();
+        let policy = policy.build().unwrap();
         let error = server.call(&policy, &[&[Wait(11), Item(1)]]).await.unwrap_err();
         assert_eq!(error.elapsed().unwrap().limit(), ms(10));
 
@@ -166,7 +137,7 @@ fn an_idle_timeout_yields_one_error_and_ends_the_stream() {
             count.fetch_add(is_idle.into(), Ordering::SeqCst);
         });
         let policy = policy.idle_timeout(ms(50)).concurrency_limit(&permits).idle_timeout(ms(70));
-        let policy = policy.build().unwrap().boxed();
+        let policy = policy.build().unwrap();
         let mut reply = server.call(&policy, &[&[Item(1), Wait(51), Item(2)]]).await.unwrap();
         let began = rt.now();
         assert_eq!(reply.next().await, Some(Ok(1)));
@@ -186,7 +157,7 @@ fn an_idle_timeout_yields_one_error_and_ends_the_stream() {
 #[test]
 fn a_slow_consumer_causes_no_idle_timeout() {
     Sim::run(0, async |rt| {
-        let policy = Policy::builder(&rt).idle_timeout(ms(50)).build().unwrap().boxed();
+        let policy = Policy::builder(&rt).idle_timeout(ms(50)).build().unwrap();
         let script: Script = &[Item(1), Wait(40), Item(2), Wait(40), Item(3)];
         let mut reply = Server::new(&rt).call(&policy, &[script]).await.unwrap();
         for item in 1..=3 {
@@ -201,9 +172,9 @@ fn an_open_stream_outlasts_a_reload_and_its_policy() {
     Sim::run(0, async |rt| {
         let (server, permits) = (Server::new(&rt), ConcurrencyLimiter::new(&rt, 1).unwrap());
         let settings = PolicySettings::default();
-        let policy = Policy::builder(&rt)
-            .settings_with(&settings, Always, |attempt| attempt.concurrency_limit(&permits));
-        let policy: Streams = policy.unwrap().build().unwrap().boxed();
+        let policy =
+            Policy::builder(&rt).settings(&settings, Always).unwrap().concurrency_limit(&permits);
+        let policy: Streams = policy.build().unwrap();
         let mut reply = server.call(&policy, &[BREAKS]).await.unwrap();
         policy.apply(&PolicySettings { timeout: Some(ms(5)), ..settings }).unwrap();
         read(&mut reply).await;

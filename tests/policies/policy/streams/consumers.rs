@@ -1,15 +1,14 @@
 //! What a consumer does, or how late it does it, is not held against the source.
 
 use futures::FutureExt;
-use mtaio::limit::ConcurrencyLimiter;
-use mtaio::policy::{Attempt, Limit, Next, Once, Policy, Stage, Stageable};
+use mtaio::policy::Policy;
 use mtaio_sim::Sim;
 
 use super::*;
 
 /// Opens a stream, asks for its second item once, and then does something else for a second.
 async fn abandon_a_wait(rt: &Sim, script: Script) -> Reply {
-    let policy = Policy::builder(rt).idle_timeout(ms(50)).build().unwrap().boxed();
+    let policy = Policy::builder(rt).idle_timeout(ms(50)).build().unwrap();
     let mut reply = Server::new(rt).call(&policy, &[script]).await.unwrap();
     assert_eq!(reply.next().await, Some(Ok(1)));
     assert_eq!(reply.next().now_or_never(), None);
@@ -41,7 +40,7 @@ fn a_source_that_stalls_while_its_consumer_is_away_times_out() {
 #[test]
 fn activity_without_an_item_does_not_extend_the_idle_timeout() {
     Sim::run(0, async |rt| {
-        let policy = Policy::builder(&rt).idle_timeout(ms(50)).build().unwrap().boxed();
+        let policy = Policy::builder(&rt).idle_timeout(ms(50)).build().unwrap();
         let scripts: [Script; 2] = [
             &[Item(1), Wait(20), Wait(20), Wait(20), Item(2)],
             &[Item(1), Wait(50), Wait(50), Item(2)],
@@ -60,7 +59,7 @@ fn a_last_resort_stream_lifts_only_the_ejection_that_it_began_in() {
         for is_ejected_again in [false, true] {
             let (server, endpoints) =
                 (Server::new(&rt), Endpoints::in_order([0]).build(&rt).unwrap());
-            let policy = Policy::builder(&rt).build().unwrap().boxed();
+            let policy = Policy::builder(&rt).build().unwrap();
             let stats = || endpoints.stats().endpoints.remove(0);
             let eject = async |ejections| {
                 while stats().ejections < ejections {
@@ -76,37 +75,5 @@ fn a_last_resort_stream_lifts_only_the_ejection_that_it_began_in() {
             drop(reply);
             assert_eq!((stats().is_ejected, stats().in_flight), (is_ejected_again, 0));
         }
-    });
-}
-
-#[test]
-fn only_a_stage_that_is_given_a_custom_next_ends_at_the_first_item() {
-    struct Wrapping(Limit<ConcurrencyLimiter>);
-
-    #[derive(Clone)]
-    struct Wrapped<N>(N);
-
-    impl Stageable for Wrapping {
-        type Calls = Once;
-    }
-
-    impl<T: Send, E: Send> Stage<T, E> for Wrapping {
-        async fn call<N: Next<T, E>>(&self, at: Attempt, next: N) -> Result<T, PolicyError<E>> {
-            self.0.call(at, Wrapped(next)).await
-        }
-    }
-
-    impl<T, E, N: Next<T, E>> Next<T, E> for Wrapped<N> {
-        fn call(self, at: Attempt) -> impl Future<Output = Result<T, PolicyError<E>>> + Send {
-            self.0.call(at)
-        }
-    }
-
-    Sim::run(0, async |rt| {
-        let [contained, inner] = [(); 2].map(|()| ConcurrencyLimiter::new(&rt, 1).unwrap());
-        let policy = Policy::builder(&rt).stage(Wrapping(Limit::new(&contained)));
-        let policy = policy.concurrency_limit(&inner).build().unwrap().boxed();
-        let _reply = Server::new(&rt).call(&policy, &[WHOLE]).await.unwrap();
-        assert_eq!((contained.stats().in_use, inner.stats().in_use), (0, 1));
     });
 }

@@ -9,11 +9,11 @@ use mtaio_sim::{Explore, Sim};
 use super::*;
 
 fn guarded(rt: &Sim, breaker: &CircuitBreaker) -> Streams {
-    Policy::builder(rt).breaker(breaker).idle_timeout(ms(500)).build().unwrap().boxed()
+    Policy::builder(rt).breaker(breaker).idle_timeout(ms(500)).build().unwrap()
 }
 
 fn failing_over(rt: &Sim) -> Streams {
-    Policy::builder(rt).retry(retry()).idle_timeout(ms(500)).build().unwrap().boxed()
+    Policy::builder(rt).retry(retry()).idle_timeout(ms(500)).build().unwrap()
 }
 
 #[test]

@@ -6,8 +6,8 @@ use futures::future::join_all;
 use futures::{StreamExt, TryStreamExt};
 use mtaio::keyed::InUse;
 use mtaio::limit::{
-    Adaptation, AdaptiveConcurrency, ConcurrencyLimiter, KeyedRateLimiter, Limiter, Rate,
-    RateLimiter, ResourceLimiter,
+    Adaptation, AdaptiveConcurrency, ConcurrencyLimiter, Limiter, Rate, RateLimiter,
+    ResourceLimiter,
 };
 use mtaio::policy::{CircuitBreaker, Cost, Hedge, Policy};
 use mtaio_sim::{Explore, Sim};
@@ -23,8 +23,8 @@ async fn no_more_streams_are_open_than_the_limit<R: Runtime>(rt: R) {
         [&[Item(1), Wait(2), Item(2)], &[Wait(1), Item(1), Wait(1), Fail], STALLS, &[Wait(1)]];
     let permits = ConcurrencyLimiter::new(&rt, 8).unwrap();
     let policy = Policy::builder(&rt).idle_timeout(ms(3));
-    let limited: Streams = policy.concurrency_limit(&permits).build().unwrap().boxed();
-    let unlimited: Streams = Policy::builder(&rt).idle_timeout(ms(3)).build().unwrap().boxed();
+    let limited: Streams = policy.concurrency_limit(&permits).build().unwrap();
+    let unlimited: Streams = Policy::builder(&rt).idle_timeout(ms(3)).build().unwrap();
     for endpoints in [None, Some(endpoints(&rt, 1, &permits))] {
         let server = Server::new(&rt);
         let callers = (0..100).map(|caller| {
@@ -76,7 +76,7 @@ fn dropping_at_every_await_leaks_no_permit_or_reservation() {
         let breaker = CircuitBreaker::builder(&rt).build().unwrap();
         let policy = Policy::builder(&rt).retry(retry()).hedge(Hedge::after(ms(5)).unwrap());
         let policy = policy.breaker(&breaker).concurrency_limit(&permits[0]).cost_limit(&tokens[0]);
-        let policy: Streams = policy.idle_timeout(ms(50)).build().unwrap().boxed();
+        let policy: Streams = policy.idle_timeout(ms(50)).build().unwrap();
         let (own_permits, own_tokens) = (permits[1].clone(), tokens[1].clone());
         let endpoints = Endpoints::in_order(0..3_usize).configure(move |_, one| {
             Ok(one.concurrency_limit(&own_permits).cost_limit(&own_tokens))
@@ -116,7 +116,7 @@ fn a_stream_that_is_never_polled_holds_its_permit_until_it_is_dropped() {
     Sim::run(0, async |rt| {
         let (server, permits) = (Server::new(&rt), ConcurrencyLimiter::new(&rt, 1).unwrap());
         let policy = Policy::builder(&rt).concurrency_limit(&permits).idle_timeout(ms(5));
-        let policy = policy.build().unwrap().boxed();
+        let policy = policy.build().unwrap();
         let reply = server.call(&policy, &[STALLS]).await.unwrap();
         rt.sleep(ms(1_000)).await;
         assert_eq!(permits.stats().in_use, 1);
@@ -137,7 +137,7 @@ fn a_call_that_an_inner_stage_rejects_is_refunded() {
         let breaker = CircuitBreaker::builder(&rt).build().unwrap();
         breaker.force_open();
         let policy = Policy::builder(&rt).concurrency_limit(&resource).breaker(&breaker);
-        let policy = policy.build().unwrap().boxed();
+        let policy = policy.build().unwrap();
         assert!(Server::new(&rt).call(&policy, &[WHOLE]).await.unwrap_err().is_refused());
         assert_eq!((used(&rate), resource.concurrency().stats().in_use), (0, 0));
     });
@@ -146,7 +146,7 @@ fn a_call_that_an_inner_stage_rejects_is_refunded() {
 #[test]
 fn least_busy_counts_open_streams() {
     Sim::explore(Explore::new().seeds(0..5), async |rt| {
-        let (server, policy) = (Server::new(&rt), Policy::builder(&rt).build().unwrap().boxed());
+        let (server, policy) = (Server::new(&rt), Policy::builder(&rt).build().unwrap());
         let endpoints = endpoints(&rt, 2, &ConcurrencyLimiter::new(&rt, 100).unwrap());
         let in_flight = || endpoints.stats().endpoints.iter().map(|one| one.in_flight).collect();
         let mut replies = Vec::new();
@@ -187,20 +187,20 @@ fn a_cost_can_be_settled_from_inside_the_source() {
 }
 
 #[test]
-fn a_keyed_policy_can_wrap_a_streaming_one() {
+fn a_policy_with_a_cost_can_wrap_a_streaming_one() {
     Sim::run(0, async |rt| {
         let (server, permits) = (Server::new(&rt), ConcurrencyLimiter::new(&rt, 1).unwrap());
-        let tenants = KeyedRateLimiter::<String>::new(&rt, daily(), 100).unwrap();
-        let keyed = Policy::builder(&rt).cost_limit_by_key(&tenants).build().unwrap();
-        let policy = Policy::builder(&rt).concurrency_limit(&permits).build().unwrap().boxed();
+        let tokens = RateLimiter::new(&rt, daily(), 100).unwrap();
+        let outer = Policy::builder(&rt).cost_limit(&tokens).build().unwrap();
+        let policy = Policy::builder(&rt).concurrency_limit(&permits).build().unwrap();
         let cost = Cost::new(90);
         let call = async |_| server.call(&policy, &[WHOLE]).await;
-        let mut reply = keyed.with_cost(&cost).run_for("ada", call).await.unwrap();
+        let mut reply = outer.with_cost(&cost).run(call).await.unwrap();
         assert_eq!(permits.stats().in_use, 1);
-        assert!(tenants.try_acquire_many("ada", 11).is_err());
+        assert!(tokens.try_acquire_many(11).is_err());
         read(&mut reply).await;
         cost.settle_by_ref(30);
-        assert!(tenants.try_acquire_many("ada", 70).is_ok());
+        assert!(tokens.try_acquire_many(70).is_ok());
     });
 }
 
@@ -212,8 +212,8 @@ fn an_adaptive_limiter_learns_the_time_to_the_first_item() {
             let adaptive = AdaptiveConcurrency::new(&rt, Adaptation::new().start(10)).unwrap();
             let policy = Policy::builder(&rt).idle_timeout(ms(5_000));
             let policy: Streams = match has_endpoints {
-                true => policy.build().unwrap().boxed(),
-                false => policy.concurrency_limit(&adaptive).build().unwrap().boxed(),
+                true => policy.build().unwrap(),
+                false => policy.concurrency_limit(&adaptive).build().unwrap(),
             };
             let endpoints = endpoints(&rt, 1, &adaptive);
             let round = async |script: Script| {

@@ -14,7 +14,7 @@ const REJECTED: Script = &[Fail];
 const PER_SECOND: u32 = 20;
 
 fn guarded(rt: &Sim, breaker: &CircuitBreaker) -> Streams {
-    Policy::builder(rt).breaker(breaker).build().unwrap().boxed()
+    Policy::builder(rt).breaker(breaker).build().unwrap()
 }
 
 /// A breaker with each kind of window.
@@ -58,7 +58,7 @@ fn a_few_failures_among_long_streams_leave_the_breaker_closed() {
 fn long_streams_return_to_the_primary_after_a_short_outage() {
     Sim::run(0, async |rt| {
         let server = Server::new(&rt);
-        let policy = Policy::builder(&rt).retry(retry()).build().unwrap().boxed();
+        let policy = Policy::builder(&rt).retry(retry()).build().unwrap();
         let endpoints = Endpoints::in_order([0, 1]).build(&rt).unwrap();
         let outage = 60 * PER_SECOND..62 * PER_SECOND;
         let calls = outage.end + 600 * PER_SECOND;
@@ -98,7 +98,7 @@ fn streams_that_always_break_late_open_the_breaker_at_any_failure_rate() {
 fn an_endpoint_that_always_breaks_late_is_ejected_each_time_it_returns() {
     Sim::run(0, async |rt| {
         let server = Server::new(&rt);
-        let policy = Policy::builder(&rt).retry(retry()).build().unwrap().boxed();
+        let policy = Policy::builder(&rt).retry(retry()).build().unwrap();
         let endpoints = Endpoints::in_order([0, 1]).build(&rt).unwrap();
         // Each round is an ejection, of 0 s, 5 s and 10 s, and the time until the first streams break.
         for (seconds, ejections) in [(31, 1), (35, 2), (41, 3)] {

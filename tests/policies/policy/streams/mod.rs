@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures::stream::{self, BoxStream, StreamExt};
-use mtaio::policy::{Always, BoxPolicy, Endpoints, PolicyError, PolicyStream, Retry};
+use mtaio::policy::{Always, Endpoints, Policy, PolicyError, PolicyStream, Retry};
 use mtaio::{DynRuntime, Runtime, RuntimeExt};
 use mtaio_test::{Census, ms};
 
@@ -40,7 +40,7 @@ const STALLS: Script = &[Item(1), Hang];
 
 type Error = PolicyError<&'static str>;
 type Reply = PolicyStream<'static, u32, &'static str>;
-type Streams = BoxPolicy<Reply, &'static str>;
+type Streams = Policy<&'static str>;
 
 const BROKEN: Error = PolicyError::Failed("broken");
 

@@ -3,13 +3,11 @@
 use std::time::Duration;
 
 use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter};
-use mtaio::policy::{Cost, Fallback, OnlyRetryable, Policy, PolicySettings, Stage, Verdict};
+use mtaio::policy::{Cost, Fallback, OnlyRetryable, Policy, PolicySettings, Verdict};
 use mtaio::{RetryAfter, Retryable};
 use mtaio_sim::Sim;
 
 use super::*;
-
-type ThrottledReply = PolicyStream<'static, u32, RetryAfter>;
 
 const DELAY: Duration = Duration::from_secs(20);
 
@@ -31,10 +29,7 @@ fn pause_of(limiter: &RateLimiter) -> Option<u64> {
 }
 
 /// Reads a stream that is throttled midway, and returns the pause of its endpoint.
-async fn endpoint_pause<S>(rt: &Sim, policy: &Policy<S>) -> Option<Duration>
-where
-    S: Stage<ThrottledReply, RetryAfter>,
-{
+async fn endpoint_pause(rt: &Sim, policy: &Policy<RetryAfter>) -> Option<Duration> {
     let endpoints = Endpoints::in_order([0, 1]).build(rt).unwrap();
     let reply = endpoints.run_stream(policy, async |_, _| Ok(throttled_midway())).await;
     assert_eq!(reply.unwrap().count().await, 2);
@@ -45,7 +40,7 @@ where
     stats[0].paused_for
 }
 
-async fn read_through<S: Stage<ThrottledReply, RetryAfter>>(policy: &Policy<S>) {
+async fn read_through(policy: &Policy<RetryAfter>) {
     let reply = policy.run_stream(async |_| Ok(throttled_midway())).await;
     assert_eq!(reply.unwrap().count().await, 2);
 }
@@ -56,11 +51,10 @@ fn a_later_retry_after_pauses_the_endpoint() {
         let plain = Policy::builder(&rt).retry(only_retryable()).build().unwrap();
         assert_eq!(endpoint_pause(&rt, &plain).await, Some(DELAY));
         assert_eq!(endpoint_pause(&rt, &plain.with_cost(&Cost::new(1))).await, Some(DELAY));
-        assert_eq!(endpoint_pause(&rt, &plain.boxed()).await, Some(DELAY));
 
         let classify = |_: &RetryAfter| Verdict::After(ms(7_000));
         let retry = Retry::builder().classify(classify).build().unwrap();
-        let custom = Policy::builder(&rt).retry(retry).build().unwrap().boxed();
+        let custom = Policy::builder(&rt).retry(retry).build().unwrap();
         assert_eq!(endpoint_pause(&rt, &custom).await, Some(ms(7_000)));
 
         let settings = Policy::builder(&rt).settings(&PolicySettings::default(), classify).unwrap();
@@ -106,16 +100,15 @@ fn a_later_retry_after_pauses_the_limiter_of_a_policy() {
         let rate = limiter(&rt);
         let classify = |_: &RetryAfter| Verdict::After(ms(7_000));
         let custom = Policy::builder(&rt).pause_on_retry_after_with(&rate, DELAY, classify);
-        read_through(&custom.build().unwrap().boxed()).await;
+        read_through(&custom.build().unwrap()).await;
         assert_eq!(pause_of(&rate), Some(7));
 
         let rate = limiter(&rt);
-        let settings = Policy::builder(&rt).settings_with(
-            &PolicySettings::default(),
-            OnlyRetryable,
-            |inner| inner.pause_on_retry_after(&rate, DELAY),
-        );
-        read_through(&settings.unwrap().build().unwrap()).await;
+        let settings = Policy::builder(&rt)
+            .settings(&PolicySettings::default(), OnlyRetryable)
+            .unwrap()
+            .pause_on_retry_after(&rate, DELAY);
+        read_through(&settings.build().unwrap()).await;
         assert_eq!(pause_of(&rate), Some(20));
     });
 }
@@ -127,10 +120,10 @@ fn the_stream_of_a_fallback_does_not_pause_the_limiter() {
         let fallback = Fallback::with(async |_: PolicyError<RetryAfter>| {
             Ok::<_, PolicyError<RetryAfter>>(PolicyStream::new(throttled_midway()))
         });
-        let policy = Policy::builder(&rt).fallback(fallback).pause_on_retry_after(&rate, DELAY);
+        let policy = Policy::builder(&rt).pause_on_retry_after(&rate, DELAY);
         let policy = policy.timeout(ms(10)).build().unwrap();
 
-        let reply = policy.run_stream(async |_| Ok(stream::pending())).await;
+        let reply = fallback.run(policy.run_stream(async |_| Ok(stream::pending()))).await;
         assert_eq!(reply.unwrap().count().await, 2);
         assert_eq!(pause_of(&rate), None);
     });

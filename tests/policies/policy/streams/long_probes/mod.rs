@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
 use mtaio::policy::{
-    BoxPolicy, Endpoints, EndpointsBuilder, Hedge, Policy, PolicyStream, Retry, UnlessPermanent,
+    Endpoints, EndpointsBuilder, Hedge, Policy, PolicyStream, Retry, UnlessPermanent,
 };
 use mtaio::time::timeout;
 use mtaio::{GiveUp, Instant, Runtime, RuntimeExt, Task};
@@ -55,7 +55,7 @@ struct Call {
 struct World {
     rt: Sim,
     endpoints: Endpoints<usize>,
-    policy: BoxPolicy<Stream, anyhow::Error>,
+    policy: Policy<anyhow::Error>,
     plan: Plan,
     /// The time to each stream's first item.
     latency: u64,
@@ -82,7 +82,7 @@ impl World {
         Self {
             rt: rt.clone(),
             endpoints: endpoints.build(rt).unwrap(),
-            policy: Policy::builder(rt).retry(retry()).build().unwrap().boxed(),
+            policy: Policy::builder(rt).retry(retry()).build().unwrap(),
             plan: Arc::new(plan),
             latency: 0,
             calls: Arc::default(),
@@ -92,8 +92,7 @@ impl World {
 
     fn hedge(&mut self) {
         let hedge = Hedge::after(seconds(2)).unwrap();
-        self.policy =
-            Policy::builder(&self.rt).retry(retry()).hedge(hedge).build().unwrap().boxed();
+        self.policy = Policy::builder(&self.rt).retry(retry()).hedge(hedge).build().unwrap();
     }
 
     fn now(&self) -> u64 {

@@ -7,10 +7,7 @@ use std::sync::Arc;
 
 use futures::{StreamExt, future, stream};
 use mtaio::limit::ConcurrencyLimiter;
-use mtaio::policy::{
-    Again, Always, Attempt, Hedge, Next, Policy, PolicyError, PolicySettings, Retry, Stage,
-    Stageable,
-};
+use mtaio::policy::{Always, Attempt, Hedge, Policy, PolicyError, PolicySettings, Retry};
 use mtaio::time::timeout;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
@@ -45,7 +42,7 @@ async fn calls_may_return_any_type_and_borrow<R: Runtime>(rt: R) {
         .timeout(LONG)
         .build()
         .unwrap();
-    let client = Client { policy: policy };
+    let client = Client { policy };
 
     // Spawning shows that the futures are `Send`.
     let calls = rt.spawn(async move {
@@ -67,8 +64,8 @@ async fn calls_may_return_any_type_and_borrow<R: Runtime>(rt: R) {
 }
 
 async fn a_hedge_returns_the_faster_value_and_drops_the_other<R: Runtime>(rt: R) {
-    let policy = Policy::builder(&rt).hedge(Hedge::after(ms(10)).unwrap()).build().unwrap();
-    let policy: Policy<&str> = policy;
+    let policy: Policy<&str> =
+        Policy::builder(&rt).hedge(Hedge::after(ms(10)).unwrap()).build().unwrap();
     let (rt, alive) = (&rt, &Arc::new(()));
     let calls = &Count::default();
 
@@ -98,8 +95,7 @@ async fn a_cancelled_call_releases_its_permit<R: Runtime>(rt: R) {
 
 async fn a_stream_keeps_its_permit<R: Runtime>(rt: R) {
     let limiter = ConcurrencyLimiter::new(&rt, 1).unwrap();
-    let policy = Policy::builder(&rt).concurrency_limit(&limiter).build().unwrap();
-    let policy: Policy<&str> = policy;
+    let policy: Policy<&str> = Policy::builder(&rt).concurrency_limit(&limiter).build().unwrap();
     let call = || timeout(&rt, ms(5), policy.run(async |_| Ok(())));
 
     let items = policy.run_stream(async |_| Ok(stream::iter([Ok(1), Ok(2)]))).await.unwrap();
@@ -117,37 +113,12 @@ in_virtual_time! {
     a_stream_keeps_its_permit,
 }
 
-/// Makes three calls, and returns the result of the second.
-struct Second;
-
-impl Stageable for Second {
-    type Calls = Again;
-}
-
-impl<T: Send, E: Send> Stage<T, E> for Second {
-    async fn call<N: Next<T, E>>(&self, attempt: Attempt, next: N) -> Result<T, PolicyError<E>> {
-        next.clone().call(attempt).await?;
-        let second = next.clone().call(attempt).await;
-        next.call(attempt).await?;
-        second
-    }
-}
-
-#[test]
-fn a_custom_stage_chooses_among_several_values() {
-    Sim::run(0, async |rt| {
-        let policy: Policy<&str> = Policy::builder(&rt).stage(Second).build().unwrap();
-        let calls = Count::default();
-        assert_eq!(policy.run(async |_| Ok(calls.up())).await, Ok(2));
-    });
-}
-
 #[test]
 fn settings_and_the_breaker_stay_within_reach() {
     Sim::run(0, async |rt| {
         let settings = PolicySettings::default();
-        let policy = Policy::builder(&rt).settings(&settings, Always).unwrap().build().unwrap();
-        let policy: Policy<&str> = policy;
+        let policy: Policy<&str> =
+            Policy::builder(&rt).settings(&settings, Always).unwrap().build().unwrap();
 
         policy.clone().apply(&settings).unwrap();
         assert!(policy.breaker_stats().is_some());
