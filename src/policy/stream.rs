@@ -173,7 +173,7 @@ impl<'a, T, E> PolicyStream<'a, T, E> {
         match self.source {
             // Without the cost, whose estimate is charged when its last handle is dropped.
             Some(_) => {
-                self.policy = Some(Policy { shared: Arc::clone(&policy.shared), cost: None })
+                self.policy = Some(Policy { shared: Arc::clone(&policy.shared), cost: None });
             }
             None => self.holds.release(),
         }
