@@ -5,7 +5,6 @@ use std::task::{Context, Poll, ready};
 
 use super::call::{Call, Polled, Sleep};
 use super::leg::Leg;
-use crate::contain::{contain, discard};
 use crate::policy::attempt::Attempt;
 use crate::policy::error::PolicyError;
 use crate::policy::hedge::{Hedge, Race};
@@ -110,6 +109,7 @@ impl<'a> Legs<'a> {
             }));
 
         let is_made = race.is_made();
+        first.cancel_loser(call, permits);
         self.cancel_legs(call, permits);
         Poll::Ready(result.map_err(|error| match error {
             // The last leg timed out in a queue, but another one did reach the service.
@@ -118,20 +118,12 @@ impl<'a> Legs<'a> {
         }))
     }
 
+    /// Cancels the extra legs first, so that one that is queued doesn't get the first one's permit.
     fn cancel_legs<E>(&mut self, call: &mut Call<'a, '_, E>, permits: &mut Permits<'a>) {
-        let Some(hedging) = self.hedging.take() else {
-            return self.first.cancel(call, permits);
-        };
-
-        // A hedge returns its result even if a losing call panics when it is dropped.
-        let mut cancel = |leg: &mut Leg<'a>, permits: &mut Permits<'a>| {
-            while let Err(panic) = contain(|| leg.cancel(call, permits)) {
-                discard(panic);
-            }
-        };
-        cancel(&mut self.first, permits);
-        for (mut leg, mut permits) in hedging.others.into_iter().flatten() {
-            cancel(&mut leg, &mut permits);
+        let others = self.hedging.take().into_iter().flat_map(|hedging| hedging.others);
+        for (mut leg, mut permits) in others.flatten() {
+            leg.cancel_loser(call, &mut permits);
         }
+        self.first.cancel(call, permits);
     }
 }

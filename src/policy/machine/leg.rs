@@ -6,6 +6,7 @@ use std::task::{Context, Poll, ready};
 use mtaio_runtime::Instant;
 
 use super::call::{Call, Limit, Polled, poll_elapsed};
+use crate::contain::{contain, discard};
 use crate::policy::attempt::Attempt;
 use crate::policy::breaker::Admitted;
 use crate::policy::limits::Permits;
@@ -67,6 +68,18 @@ impl<'a> Leg<'a> {
         permits.cancel(limits.outside(Kind::Timeout));
         self.admitted = None;
         permits.cancel(limits.outside(Kind::Breaker));
+    }
+
+    /// Like [`cancel`](Self::cancel), but ignores panics, so that a hedge still returns its result.
+    pub(super) fn cancel_loser<E>(
+        &mut self,
+        call: &mut Call<'a, '_, E>,
+        permits: &mut Permits<'a>,
+    ) {
+        // Each pass goes on after the value whose destructor has panicked.
+        while let Err(panic) = contain(|| self.cancel(call, permits)) {
+            discard(panic);
+        }
     }
 
     #[inline(always)]

@@ -80,6 +80,19 @@ impl<'a, E> Stack<'a, E> {
         self.permits.cancel(call.policy.limits.outside(Kind::Deadline));
     }
 
+    /// Like [`cancel`](Self::cancel), but the stages inside the deadline still see it, as they do
+    /// during a poll.
+    #[cold]
+    pub(super) fn unwind(&mut self, call: &mut Call<'a, '_, E>) {
+        Ambient::current().with_deadline(self.due()).enter(|| self.cancel_inside_deadline(call));
+        self.cancel(call);
+    }
+
+    #[inline]
+    fn due(&self) -> Instant {
+        self.deadline.as_ref().map_or(Instant::MAX, |deadline| deadline.at)
+    }
+
     #[inline(always)]
     fn poll_deadline(
         &mut self,
@@ -100,8 +113,7 @@ impl<'a, E> Stack<'a, E> {
         }
 
         // The context is read on each poll, because it changes if the call moves to another task.
-        let at = self.deadline.as_ref().map_or(Instant::MAX, |deadline| deadline.at);
-        let ambient = inherited.clone().with_deadline(at);
+        let ambient = inherited.clone().with_deadline(self.due());
         let mut missed = Poll::Pending;
         let polled = ambient.enter(|| {
             let place = call.policy.limits.outside(Kind::Retry);

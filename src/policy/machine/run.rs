@@ -272,7 +272,7 @@ struct CancelOnPanic<'a, 'p, E> {
 
 impl<E> Drop for CancelOnPanic<'_, '_, E> {
     fn drop(&mut self) {
-        self.stack.cancel(&mut self.call);
+        self.stack.unwind(&mut self.call);
     }
 }
 
