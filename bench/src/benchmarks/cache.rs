@@ -19,11 +19,13 @@ const KEYS: u64 = 100_000;
 const NEAR_KEYS: u64 = 100;
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 const INTEGER_TARGET: Target = Target::Cpu(1.4);
+const TTL_TARGET: Target = Target::Cpu(0.8);
 const STRING_TARGET: Target = Target::Cpu(1.25);
 
 pub(super) fn list<'a>(catalog: &mut Catalog<'a>, host: &'a TokioHost) {
     let rt = &host.adapter;
     catalog.add("cache hit, default settings", || hits_with_defaults(rt, &Load::hits()));
+    catalog.add("cache hit in `get_or_load`", || hits_with_loader(host, &Load::hits()));
     catalog.add("cache hit, no TTL, integer keys", || {
         requests(rt, &Load::hits(), |key| key, INTEGER_TARGET)
     });
@@ -109,8 +111,49 @@ fn hits_with_defaults(rt: &Tokio, load: &Load) -> Outcome<Benchmark> {
 
     let benchmark = Benchmark::new(ours);
     Ok(benchmark
-        .peer("quick_cache with an expiry", Some(INTEGER_TARGET), quick)
+        .peer("quick_cache with an expiry", Some(TTL_TARGET), quick)
         .peer("moka", None, moka))
+}
+
+/// Like [`hits_with_defaults`], through each cache's method that loads a missing value.
+fn hits_with_loader(host: &TokioHost, load: &Load) -> Outcome<Benchmark> {
+    let ttl = CacheSettings::default().default_ttl.ok_or("there is no default TTL")?;
+    let keys = Arc::new(load.keys.clone());
+
+    let cache = Arc::new(TtlCache::<u64, u64>::new(&host.adapter, usize::try_from(load.room)?)?);
+    let our_keys = Arc::clone(&keys);
+    let mut ours = host.side(move |count| {
+        let cache = Arc::clone(&cache);
+        let keys = Arc::clone(&our_keys);
+        async move {
+            for key in keys.iter().cycle().take(count as usize) {
+                black_box(cache.get_or_load(key, async || Ok::<_, fmt::Error>(1)).await?);
+            }
+            Ok(())
+        }
+    });
+    ours(KEYS)?;
+
+    let room = usize::try_from(load.quick_room)?;
+    let cache = Arc::new(quick_cache::sync::Cache::<u64, (u64, Instant)>::new(room));
+    let mut quick = host.side(move |count| {
+        let cache = Arc::clone(&cache);
+        let keys = Arc::clone(&keys);
+        async move {
+            for key in keys.iter().cycle().take(count as usize) {
+                let load = async { Ok::<_, fmt::Error>((1, Instant::now() + ttl)) };
+                let (value, expiry) = cache.get_or_insert_async(key, load).await?;
+                if expiry <= Instant::now() {
+                    cache.remove(key);
+                }
+                black_box(value);
+            }
+            Ok(())
+        }
+    });
+    quick(KEYS)?;
+
+    Ok(Benchmark::new(ours).peer("quick_cache with an expiry", Some(TTL_TARGET), quick))
 }
 
 /// Like [`each`], but requests every key once beforehand.

@@ -14,11 +14,11 @@ use crate::harness::{Benchmark, Outcome, Side, Target, TokioHost, repeated};
 
 pub(super) fn list<'a>(catalog: &mut Catalog<'a>, host: &'a TokioHost) {
     let rt = &host.adapter;
-    catalog.add("rate limit check, default clock", || rate_check(rt, 3.5));
-    catalog.add("rate limit check by key, default clock", || keyed_rate_check(rt, 2.0));
+    catalog.add("rate limit check", || rate_check(rt, 1.1));
+    catalog.add("rate limit check by key", || keyed_rate_check(rt, 0.9));
+    catalog.add("rate limit check with `for_key_with`", || own_rate_check(rt, 1.0));
 }
 
-/// governor always reads the CPU's time-stamp counter.
 fn rate_check(rt: &Tokio, target: f64) -> Outcome<Benchmark> {
     let ours = RateLimiter::new(rt, Rate::per_second(MANY.get())?, u32::MAX)?;
     let ours = repeated(move || ours.try_acquire().is_ok());
@@ -36,11 +36,25 @@ fn keyed_rate_check(rt: &Tokio, target: f64) -> Outcome<Benchmark> {
     let ours = KeyedRateLimiter::<u64>::new(rt, Rate::per_second(1)?, MANY.get())?;
     let ours = each_key(move |key| ours.try_acquire(&key).is_ok());
 
+    Ok(beside_keyed_governor(ours, target))
+}
+
+/// Each key has its own rate, which differs from the limiter's.
+fn own_rate_check(rt: &Tokio, target: f64) -> Outcome<Benchmark> {
+    let ours = KeyedRateLimiter::<u64>::new(rt, Rate::per_minute(1)?, 1)?;
+    let rate = Rate::per_second(1)?;
+    let ours = each_key(move |key| {
+        ours.for_key_with(&key, rate, MANY.get()).is_ok_and(|limiter| limiter.try_acquire().is_ok())
+    });
+
+    Ok(beside_keyed_governor(ours, target))
+}
+
+fn beside_keyed_governor(ours: Side, target: f64) -> Benchmark {
     let theirs = governor::RateLimiter::keyed(Quota::per_second(NonZeroU32::MIN).allow_burst(MANY));
     let theirs = each_key(move |key| theirs.check_key(&key).is_ok());
 
-    let benchmark = Benchmark::new(ours);
-    Ok(benchmark.peer("governor", Some(Target::Cpu(target)), theirs))
+    Benchmark::new(ours).peer("governor", Some(Target::Cpu(target)), theirs)
 }
 
 /// Checks 10,000 keys in turn.

@@ -109,7 +109,15 @@ fn timeout_that_waits(host: &TokioHost) -> Benchmark {
         }
         Ok(())
     });
-    Benchmark::new(ours).peer("tokio::time::timeout", Some(Target::Cpu(1.35)), theirs)
+    let pingora = host.side(async |count| {
+        for _ in 0..count {
+            pingora_timeout::timeout(LONG, yield_now()).await?;
+        }
+        Ok(())
+    });
+    let benchmark =
+        Benchmark::new(ours).peer("tokio::time::timeout", Some(Target::Cpu(0.65)), theirs);
+    benchmark.peer("pingora-timeout", None, pingora)
 }
 
 /// The naps differ, so that timers with many deadlines are pending concurrently.
