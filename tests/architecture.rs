@@ -59,7 +59,7 @@ const MAX_LINES: usize = 500;
 /// The folders whose thread-locals are listed and counted.
 const WITH_THREAD_LOCALS: [&str; 2] = ["src", "runtime/src"];
 /// The limit for those folders together. Lower it when one is removed.
-const MAX_THREAD_LOCALS: usize = 22;
+const MAX_THREAD_LOCALS: usize = 24;
 
 #[test]
 fn imports_go_one_way() {

@@ -7,8 +7,7 @@ use std::time::Duration;
 use mtaio_runtime::{Instant, Runtime, RuntimeExt};
 use mtaio_smol::Smol;
 use mtaio_test::{
-    Held, Host, SmolGlobal, SmolOwn, TokioCurrentThread, TokioMultiThread, block_on, eventually,
-    watched,
+    Held, Host, SmolGlobal, TokioCurrentThread, TokioMultiThread, block_on, eventually, watched,
 };
 use mtaio_tokio::Tokio;
 use smol::Executor;

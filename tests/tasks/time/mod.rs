@@ -13,6 +13,7 @@ mod interval;
 mod interval_exact;
 mod jitter;
 mod moved_deadlines;
+mod system_clock;
 mod timeout;
 mod timeout_exact;
 

@@ -24,4 +24,5 @@ mod serve;
 mod stream;
 mod supervisor;
 mod task;
+mod timeout;
 mod topics;

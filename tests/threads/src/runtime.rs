@@ -23,7 +23,10 @@ const MAX_TIMER: Duration = Duration::from_secs(2);
 ///
 /// Time is virtual. A timer fires whenever its thread is scheduled, and moves the clock forward.
 #[derive(Clone)]
-pub struct Rt(Arc<Shared>);
+pub struct Rt {
+    shared: Arc<Shared>,
+    has_system_timers: bool,
+}
 
 #[derive(Default)]
 struct Shared {
@@ -35,12 +38,17 @@ struct Shared {
 
 impl Rt {
     pub(crate) fn new() -> Self {
-        Self(Arc::default())
+        Self { shared: Arc::default(), has_system_timers: false }
+    }
+
+    /// Returns a handle that claims to use the system's clock, so that long timeouts share an alarm.
+    pub fn with_system_timers(self) -> Self {
+        Self { has_system_timers: true, ..self }
     }
 
     /// Keeps timers from firing until the guard is dropped.
     pub fn freeze_clock(&self) -> impl Sized {
-        self.0.clock.lock().unwrap()
+        self.shared.clock.lock().unwrap()
     }
 
     /// Returns the time since the scenario started.
@@ -54,7 +62,7 @@ impl Rt {
             return fired;
         }
 
-        let shared = Arc::clone(&self.0);
+        let shared = Arc::clone(&self.shared);
         let timer = Arc::downgrade(&fired);
         thread::spawn(move || {
             let clock = shared.clock.lock().unwrap();
@@ -72,7 +80,7 @@ impl Runtime for Rt {
     type Sleep = Timer;
 
     fn now(&self) -> Instant {
-        Instant::from_nanos(self.0.nanos.load(Ordering::SeqCst))
+        Instant::from_nanos(self.shared.nanos.load(Ordering::SeqCst))
     }
 
     fn wall_clock(&self) -> SystemTime {
@@ -80,7 +88,7 @@ impl Runtime for Rt {
     }
 
     fn entropy(&self) -> u64 {
-        let draw = self.0.entropy.fetch_add(1, Ordering::SeqCst) + 1;
+        let draw = self.shared.entropy.fetch_add(1, Ordering::SeqCst) + 1;
         draw.wrapping_mul(0x9e37_79b9_7f4a_7c15)
     }
 
@@ -98,6 +106,10 @@ impl Runtime for Rt {
 
     fn spawn_blocking(&self, job: Box<dyn FnOnce() + Send>) {
         thread::spawn(job);
+    }
+
+    fn system_timer_id(&self) -> Option<u64> {
+        self.has_system_timers.then_some(0)
     }
 }
 
