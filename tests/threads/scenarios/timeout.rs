@@ -1,6 +1,6 @@
 //! Long timeouts, which share an alarm. A timer's thread rings it at any moment.
 
-use std::future::{pending, poll_fn};
+use std::future::{Pending, pending, poll_fn};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Wake, Waker};
@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Wake, Waker};
 use mtaio::time::{Timeout, timeout};
 use mtaio_threads::{MS, Rt, check, race};
 
-type Wait<'a> = Pin<Box<Timeout<'a, std::future::Pending<()>, Rt>>>;
+type Wait<'a> = Pin<Box<Timeout<'a, Pending<()>, Rt>>>;
 
 /// Starts a timeout with the calling task's waker. Returns `None` if it has expired already.
 async fn start(rt: &Rt, millis: u32) -> Option<Wait<'_>> {
@@ -43,7 +43,7 @@ fn timeouts_that_move_to_other_threads_fire() {
         let first = start(&rt, 300).await;
         let second = start(&rt, 400).await;
 
-        race!(expire(first), expire(second));
+        race!(expire(first).await, expire(second).await);
         Ok(())
     });
 }
@@ -54,6 +54,7 @@ fn a_timeout_fires_while_its_neighbor_is_cancelled() {
         let rt = rt.with_system_timers();
         let cancelled = start(&rt, 300).await;
 
+        // The second expression runs on this thread, and so joins the same alarm.
         race!(drop(cancelled), assert!(timeout(&rt, MS * 300, pending::<()>()).await.is_err()));
         Ok(())
     });
