@@ -12,7 +12,7 @@ use std::ops::DerefMut;
     label = "expected a `std::error::Error`, a string, or an error from anyhow, eyre or a box",
     note = "for a retry, pass `|error: &{Self}| -> Verdict` to `settings` or `classify`",
     note = "for a circuit breaker, use `run_with` or `breaker_with`, and pass `|error: &{Self}| -> bool`",
-    note = "for `retry_stream`, implement `std::error::Error`, or convert the error with `map_err`"
+    note = "for `Endpoints` or `retry_stream`, implement `std::error::Error`, or convert the error with `map_err`"
 )]
 pub trait AsError<Via> {
     fn as_error(&self) -> &(dyn Error + 'static);
@@ -20,11 +20,11 @@ pub trait AsError<Via> {
 
 /// An error that implements `Error`.
 pub enum Plain {}
-/// `anyhow::Error`, `eyre::Report` or `Box<dyn Error + Send + Sync>`.
+/// `anyhow::Error`, `eyre::Report` or `Box<dyn Error + Send + Sync>`, or a wrapper around one.
 pub enum Boxed {}
-/// `Box<dyn Error>`.
+/// `Box<dyn Error>`, or a wrapper around one.
 pub enum Local {}
-/// `String`, `&str` or `()`.
+/// `String`, `&str` or `()`, or a wrapper around one.
 pub enum Opaque {}
 
 #[diagnostic::do_not_recommend]
@@ -62,3 +62,30 @@ macro_rules! opaque {
 }
 
 opaque!(String, &str, ());
+
+/// Implements [`AsError`] for a wrapper that isn't an [`Error`] because the error inside it isn't.
+///
+/// One generic implementation would also cover the wrappers that are [`Plain`], and the compiler
+/// could then no longer infer `Via`. A wrapper has the `Via` of its contents, so wrappers can nest.
+#[cfg(feature = "policy")]
+macro_rules! wrapper_as_error {
+    ($($wrapper:ident: |$this:ident| $error:expr;)+) => {$(
+        wrapper_as_error!(Boxed for $wrapper: |$this| $error);
+        wrapper_as_error!(Local for $wrapper: |$this| $error);
+        wrapper_as_error!(Opaque for $wrapper: |$this| $error);
+    )+};
+    ($via:ident for $wrapper:ident: |$this:ident| $error:expr) => {
+        #[diagnostic::do_not_recommend]
+        impl<E> AsError<$crate::retryable::as_error::$via> for $wrapper<E>
+        where
+            E: AsError<$crate::retryable::as_error::$via>,
+        {
+            fn as_error(&self) -> &(dyn Error + 'static) {
+                let $this = self;
+                $error
+            }
+        }
+    };
+}
+#[cfg(feature = "policy")]
+pub(crate) use wrapper_as_error;
