@@ -1,5 +1,7 @@
 //! Failover for a call that can tell at any time whether it has been sent.
 
+use std::borrow::Cow;
+use std::error::Error;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 
@@ -37,7 +39,7 @@ type Untried<V> = Box<dyn Fn() -> Vec<(Arc<V>, Prefer)> + Send + Sync>;
 /// Makes its endpoint the call's next choice.
 type Prefer = Box<dyn FnOnce() + Send>;
 
-fn untried<V: Send + Sync + 'static>(route: &Weak<Route<V>>) -> Vec<(Arc<V>, Prefer)> {
+fn untried<V: Send + Sync + 'static>(route: &Weak<Route<'static, V>>) -> Vec<(Arc<V>, Prefer)> {
     let with_prefer = |(value, id)| {
         let route = Weak::clone(route);
         let prefer = move || {
@@ -70,14 +72,14 @@ impl<V: Send + Sync + 'static> Endpoints<V> {
         f: F,
     ) -> impl Future<Output = Result<T, PolicyError<E>>> + Send
     where
-        E: Send,
+        E: Error + Send + 'static,
         F: FnOnce(Arc<V>, Untried<V>) -> C + Clone + Send,
         C: Future<Output = Result<T, E>> + Send,
     {
         async move {
             let handover = context.handover;
             let mut route = Route::new(
-                Arc::clone(&self.0),
+                Cow::Owned(Arc::clone(&self.0)),
                 policy.cost.clone(),
                 handover.is_some(),
                 first.is_only(),
@@ -92,7 +94,14 @@ impl<V: Send + Sync + 'static> Endpoints<V> {
             };
 
             let context = CallContext { route: Some(&*route), ..*context };
-            let attempts = Attempts { route: &route, policy, handover, is_unsent: &is_unsent, f };
+            let attempts = Attempts {
+                route: &route,
+                policy,
+                handover,
+                is_unsent: &is_unsent,
+                inspect: |error| error,
+                f,
+            };
             let result = policy.start(&context, first, |attempt| attempts.call(attempt)).await;
             route.finish(result.as_ref().err().and_then(PolicyError::elapsed));
             result

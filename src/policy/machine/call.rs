@@ -42,6 +42,8 @@ pub(super) struct Call<'a, 'p, E> {
     pub(super) context: &'a CallContext<'a>,
     pub(super) cost: Option<&'a CallCost>,
     pub(super) function: &'p mut dyn Function<E>,
+    /// Whether the deadline that the inner stages inherit is the policy's, and not the caller's.
+    pub(super) is_deadline_own: bool,
 }
 
 impl<'a, E> Call<'a, '_, E> {
@@ -70,10 +72,12 @@ impl<'a, E> Call<'a, '_, E> {
         }
     }
 
-    /// Reports a timeout or a missed deadline, and returns its error.
+    /// Reports a timeout or a missed deadline, unless that is the caller's, and returns its error.
     #[cold]
     pub(super) fn timed_out(&self, elapsed: Elapsed, progress: Progress) -> PolicyError<E> {
-        self.report(PolicyEvent::TimedOut { limit: elapsed.limit() });
+        if self.is_deadline_own || !elapsed.is_inherited() {
+            self.report(PolicyEvent::TimedOut { limit: elapsed.limit() });
+        }
         // A call that never ran can be retried even if it isn't idempotent.
         PolicyError::Elapsed(elapsed.in_queue(progress.has_waited && !progress.is_made))
     }

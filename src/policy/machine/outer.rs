@@ -102,6 +102,7 @@ impl<'a, E> Stack<'a, E> {
         // The context is read on each poll, because it changes if the call moves to another task.
         let at = self.deadline.as_ref().map_or(Instant::MAX, |deadline| deadline.at);
         let ambient = inherited.clone().with_deadline(at);
+        call.is_deadline_own = inherited.deadline() != ambient.deadline();
         let mut missed = Poll::Pending;
         let polled = ambient.enter(|| {
             let place = call.policy.limits.outside(Kind::Retry);
@@ -121,8 +122,7 @@ impl<'a, E> Stack<'a, E> {
             self.deadline = None;
         }
         let Poll::Ready((elapsed, progress)) = missed else { return polled };
-        let is_own = inherited.deadline() != ambient.deadline();
-        let elapsed = if is_own { elapsed.of_own_deadline() } else { elapsed };
+        let elapsed = if call.is_deadline_own { elapsed.of_own_deadline() } else { elapsed };
         Poll::Ready(Err(call.timed_out(elapsed, progress)))
     }
 

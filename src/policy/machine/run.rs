@@ -224,7 +224,7 @@ impl<E> Machine<'_, E> {
 
         // The phase stays `Ended` if the poll panics.
         *phase = Phase::Ended;
-        let call = Call { policy, stages, context, cost: *cost, function };
+        let call = Call { policy, stages, context, cost: *cost, function, is_deadline_own: false };
         let mut polling = CancelOnPanic { stack, call };
         // This policy may be nested in another, which must see its call as running even while we
         // wait for a limiter.
@@ -256,7 +256,7 @@ impl<E> Machine<'_, E> {
         let _entered = span.enter();
         let stages = changed.as_deref().unwrap_or(&policy.first);
         // If the function's future panics when it is dropped, the guard still leaves the stages.
-        let call = Call { policy, stages, context, cost: *cost, function };
+        let call = Call { policy, stages, context, cost: *cost, function, is_deadline_own: false };
         let mut dropping = CancelOnPanic { stack, call };
         dropping.stack.cancel(&mut dropping.call);
         mem::forget(dropping);
