@@ -18,8 +18,8 @@ fn client(rt: &impl Runtime) -> Result<Client, Box<dyn Error + Send + Sync>> {
     // After a redirect, a `POST` that has been processed could look unsent.
     let http = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none());
     // Pass your own `Endpoints` to `upstream_endpoints` instead in two cases:
-    // - A host stays the last choice for its whole `Retry-After`, up to 60 s, so the other hosts
-    //   get its load. If they can't take that, set a short `max_pause`.
+    // - A host stays the last choice until it serves a request, for up to 60 s, so the other hosts
+    //   can get its load. If they can't take that, set a short `max_pause`.
     // - A host is ejected if its callers keep leaving for 10 s without a response. For long polls,
     //   set `max_silence(None)`.
     let layer = ClientLayer::new(rt)?

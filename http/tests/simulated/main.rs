@@ -25,5 +25,6 @@ mod proxies;
 mod secrets;
 mod server;
 mod silence;
+mod throttled_load;
 mod throttling;
 mod unpolled;

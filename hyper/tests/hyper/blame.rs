@@ -132,11 +132,48 @@ async fn by_settings<E: Clone + Send + Sync + 'static>(
     counted(&policy.breaker_stats().unwrap())
 }
 
+/// Makes an error fit for endpoints, and shows them only its `Retryable` methods.
+#[derive(Clone)]
+struct Opaque(Shared);
+
+impl std::fmt::Debug for Opaque {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("the call failed")
+    }
+}
+
+impl std::fmt::Display for Opaque {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{self:?}")
+    }
+}
+
+impl std::error::Error for Opaque {}
+
+impl Retryable for Opaque {
+    fn is_retryable(&self) -> bool {
+        self.0.is_retryable()
+    }
+
+    fn retry_after(&self) -> Option<std::time::Duration> {
+        self.0.retry_after()
+    }
+
+    fn is_outage(&self) -> bool {
+        self.0.is_outage()
+    }
+
+    fn is_service_at_fault(&self) -> Option<bool> {
+        self.0.is_service_at_fault()
+    }
+}
+
 async fn by_endpoint(rt: &Host, error: &Shared) -> &'static str {
     let endpoints = Endpoints::in_order(["api"]).build(rt).unwrap();
     let retry = Retry::builder().max_attempts(1).only_retryable().build().unwrap();
     let policy = Policy::builder(rt).retry(retry).build().unwrap();
-    assert!(endpoints.run(&policy, |_, _| fail(error)).await.is_err());
+    let error = Opaque(Arc::clone(error));
+    assert!(endpoints.run(&policy, |_, _| fail(&error)).await.is_err());
 
     let stats = &endpoints.stats().endpoints[0];
     match (stats.failures, stats.throttled) {
