@@ -78,10 +78,12 @@ async fn served_under_a_shared_quota(rt: &Sim, requests: u32) -> usize {
 }
 
 #[test]
-fn most_requests_wait_for_a_quota_that_all_hosts_share() {
-    for requests in [100, 200, 300, 400, 600, 1200] { for seed in 0..2 {
-        Sim::run(seed, |rt| async move {
-            println!("QUOTA {requests} {}", served_under_a_shared_quota(&rt, requests).await);
-        });
-    }}
+fn requests_wait_for_a_quota_that_all_hosts_share() {
+    Sim::explore(Explore::new().seeds(0..5), |rt| async move {
+        assert_eq!(served_under_a_shared_quota(&rt, 100).await, 100);
+
+        // A longer overload outlasts the attempts of the requests that wait.
+        let served = served_under_a_shared_quota(&rt, 200).await;
+        assert!(served >= 100, "{served} of 200");
+    });
 }

@@ -71,5 +71,8 @@ async fn the_kind_of_a_wrapped_error_is_inferred<R: Runtime>(rt: R) {
     assert_eq!(breaker.stats().failures, 6);
 }
 
-on_every_runtime!(give_ups_do_not_move_calls_to_the_backup, the_kind_of_a_wrapped_error_is_inferred);
+on_every_runtime!(
+    give_ups_do_not_move_calls_to_the_backup,
+    the_kind_of_a_wrapped_error_is_inferred
+);
 in_virtual_time!(a_give_up_is_recognized_in_each_wrapper);
