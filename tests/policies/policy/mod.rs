@@ -10,6 +10,7 @@
 
 mod allocations;
 mod batcher;
+mod beside_settings;
 mod blocking_model;
 mod breaker;
 mod callers_deadline;
@@ -17,7 +18,6 @@ mod classifier;
 mod composition;
 mod cost;
 mod deadline;
-mod dynamic;
 mod endpoints;
 mod events;
 mod fallback;
@@ -25,10 +25,11 @@ mod healthy_service;
 mod hedge;
 mod inspected_errors;
 mod invalid_settings;
-mod keyed;
+mod limiter_places;
 mod local;
 mod model;
 mod once;
+mod order;
 mod overload;
 mod panics;
 mod platform;
@@ -43,6 +44,7 @@ mod standard;
 mod streams;
 #[cfg(feature = "tower")]
 mod tower;
+mod value_types;
 mod waits_and_defaults;
 
 use std::sync::Arc;
