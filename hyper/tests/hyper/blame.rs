@@ -133,7 +133,8 @@ async fn by_settings<E: Clone + Send + Sync + 'static>(
 }
 
 /// Makes an error fit for endpoints, and shows them only its `Retryable` methods.
-#[derive(Clone)]
+#[derive(Clone, thiserror::Error)]
+#[error("{self:?}")]
 struct Opaque(Shared);
 
 impl std::fmt::Debug for Opaque {
@@ -142,20 +143,12 @@ impl std::fmt::Debug for Opaque {
     }
 }
 
-impl std::fmt::Display for Opaque {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{self:?}")
-    }
-}
-
-impl std::error::Error for Opaque {}
-
 impl Retryable for Opaque {
     fn is_retryable(&self) -> bool {
         self.0.is_retryable()
     }
 
-    fn retry_after(&self) -> Option<std::time::Duration> {
+    fn retry_after(&self) -> Option<Duration> {
         self.0.retry_after()
     }
 

@@ -156,7 +156,8 @@ fn a_post_that_is_not_retried_still_counts_against_its_endpoint() {
 }
 
 /// An application's error, which delegates its verdict to a boxed one.
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
 struct AppError(BoxError);
 
 impl Retryable for AppError {

@@ -14,6 +14,14 @@ struct Failure {
     retry_after: Option<Duration>,
 }
 
+impl std::fmt::Display for Failure {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("the call failed")
+    }
+}
+
+impl std::error::Error for Failure {}
+
 impl Retryable for Failure {
     fn is_retryable(&self) -> bool {
         true

@@ -37,7 +37,8 @@ const fn throttles(millis: u64) -> Mode {
     Mode::Fails(Fault::Throttled(Some(ms(millis))))
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{self:?}")]
 enum Fault {
     Down,
     /// The connection was refused, so nothing was sent.
