@@ -34,14 +34,21 @@ impl AnyLimiter {
             .unwrap_or_else(|| Self::Boxed(Box::new(limiter)))
     }
 
-    #[inline]
-    pub(super) fn try_acquire(&self, weight: u32) -> Option<Permit<'_>> {
+    /// Passes a permit to `hold` and returns `true`, if there is capacity. Returning the permit
+    /// would copy the largest variant.
+    #[inline(always)]
+    pub(super) fn try_acquire<'a>(&'a self, weight: u32, hold: impl FnOnce(Permit<'a>)) -> bool {
         match self {
-            Self::Concurrency(limiter) => PermitOf::new(limiter, weight).map(Permit::Concurrency),
-            Self::Rate(limiter) => PermitOf::new(limiter, weight).map(Permit::Rate),
-            Self::Adaptive(limiter) => PermitOf::new(limiter, weight).map(Permit::Adaptive),
-            Self::Boxed(limiter) => limiter.try_admit(weight),
+            Self::Concurrency(limiter) => {
+                PermitOf::new(limiter, weight).map(Permit::Concurrency).map(hold)
+            }
+            Self::Rate(limiter) => PermitOf::new(limiter, weight).map(Permit::Rate).map(hold),
+            Self::Adaptive(limiter) => {
+                PermitOf::new(limiter, weight).map(Permit::Adaptive).map(hold)
+            }
+            Self::Boxed(limiter) => limiter.try_admit(weight).map(hold),
         }
+        .is_some()
     }
 
     pub(super) fn as_dyn(&self) -> &dyn DynLimiter {
@@ -147,7 +154,7 @@ pub(super) enum Exit {
 impl Permit<'_> {
     /// Releases the permit of a limiter. Unless `is_timed` is set, the limiter doesn't learn from
     /// how long it was held.
-    #[inline]
+    #[inline(always)]
     pub(super) fn release(self, exit: Exit, is_timed: bool) {
         match self {
             Self::Concurrency(permit) => permit.release(exit, is_timed),

@@ -52,12 +52,13 @@ impl<'a> Permits<'a> {
     }
 
     /// Returns whether the call has yet to pass a limiter of `place`.
-    #[inline]
+    #[inline(always)]
     pub(in crate::policy) fn must_enter<E>(&self, place: &Place<E>) -> bool {
         !place.stages.is_empty() && self.count_in(place) < place.stages.len()
     }
 
     /// Acquires the limiters of `place` that the call hasn't passed yet, one after another.
+    #[inline]
     pub(in crate::policy) fn poll_enter<E>(
         &mut self,
         cx: &mut Context<'_>,
@@ -65,27 +66,26 @@ impl<'a> Permits<'a> {
         admission: &Admission<'a, E>,
     ) -> Poll<Result<(), AcquireError>> {
         while let Some(stage) = place.stages.get(self.count_in(place)) {
-            let permit = match self.wait.take().map_or_else(|| stage.enter(admission), Err) {
-                Ok(permit) => permit,
-                Err(wait) => {
-                    let admitted = ready!(self.wait.insert(wait).as_mut().poll(cx));
-                    self.wait = None;
-                    admitted?
-                }
-            };
-            self.held.push(Held { permit, progress: Progress::default() });
+            if self.wait.is_none() {
+                self.wait = stage.enter(admission, |permit| self.held.push(Held::new(permit)));
+            }
+            if let Some(wait) = &mut self.wait {
+                let admitted = ready!(wait.as_mut().poll(cx));
+                self.wait = None;
+                self.held.push(Held::new(admitted?));
+            }
         }
         Poll::Ready(Ok(()))
     }
 
     /// Records a poll of the stages inside `place` that began at `before`. If the call has ended,
     /// this releases its permits in that place.
-    #[inline]
+    #[inline(always)]
     pub(in crate::policy) fn after_poll<E>(
         &mut self,
         place: &Place<E>,
         before: Reports,
-        polled: &Poll<Result<(), PolicyError<E>>>,
+        polled: &Poll<Result<(), Box<PolicyError<E>>>>,
     ) {
         if !place.stages.is_empty() {
             self.update(place, before, polled);
@@ -100,13 +100,15 @@ impl<'a> Permits<'a> {
         {
             held.cancel();
         }
+        self.free_if_empty();
     }
 
+    #[inline(never)]
     fn update<E>(
         &mut self,
         place: &Place<E>,
         before: Reports,
-        polled: &Poll<Result<(), PolicyError<E>>>,
+        polled: &Poll<Result<(), Box<PolicyError<E>>>>,
     ) {
         let stages = &place.stages[..self.count_in(place).min(place.stages.len())];
 
@@ -124,6 +126,15 @@ impl<'a> Permits<'a> {
                 (None, _) => {}
             }
         }
+        self.free_if_empty();
+    }
+
+    /// An ended call's state is never dropped, so it must own no memory.
+    #[inline]
+    fn free_if_empty(&mut self) {
+        if self.held.spilled() && self.held.is_empty() {
+            self.held = SmallVec::new();
+        }
     }
 
     /// The number of limiters that the call has passed in `place`, and inside it.
@@ -134,32 +145,42 @@ impl<'a> Permits<'a> {
 }
 
 impl<E> LimitStage<E> {
-    /// Returns a permit if there is capacity, and otherwise the wait for one.
-    #[inline]
-    fn enter<'a>(&'a self, admission: &Admission<'a, E>) -> Result<Permit<'a>, Wait<'a>> {
+    /// Passes a permit to `hold` if there is capacity, and otherwise returns the wait for one.
+    #[inline(always)]
+    fn enter<'a>(
+        &'a self,
+        admission: &Admission<'a, E>,
+        hold: impl FnOnce(Permit<'a>),
+    ) -> Option<Wait<'a>> {
         match &self.role {
             Role::Admit { limiter, weight, .. } => {
-                let for_stream = admission.handover.and_then(|handover| {
+                if let Some(handover) = admission.handover {
                     let counted = Arc::downgrade(&admission.limits.streams);
-                    limiter.as_dyn().admit_stream(*weight, handover, counted)
-                });
-                match for_stream {
-                    Some(wait) => Err(wait),
-                    None => {
-                        limiter.try_acquire(*weight).ok_or_else(|| limiter.as_dyn().admit(*weight))
+                    if let Some(wait) = limiter.as_dyn().admit_stream(*weight, handover, counted) {
+                        return Some(wait);
                     }
                 }
+                let is_admitted = limiter.try_acquire(*weight, hold);
+                (!is_admitted).then(|| limiter.as_dyn().admit(*weight))
             }
             Role::Cost(limiter) => {
-                Err(limiter.reserve_cost(admission.cost.cloned().unwrap_or_default()))
+                Some(limiter.reserve_cost(admission.cost.cloned().unwrap_or_default()))
             }
-            Role::Pause { .. } => Ok(Permit::None),
+            Role::Pause { .. } => {
+                hold(Permit::None);
+                None
+            }
         }
     }
 }
 
-impl Held<'_> {
-    #[inline]
+impl<'a> Held<'a> {
+    #[inline(always)]
+    const fn new(permit: Permit<'a>) -> Self {
+        Self { permit, progress: Progress::NONE }
+    }
+
+    #[inline(always)]
     fn succeed(self) {
         // An adaptive limiter would mistake the wait for an inner limiter for a slow service.
         let is_timed = !self.progress.has_waited;

@@ -111,10 +111,10 @@ impl<'a> Legs<'a> {
         let is_made = race.is_made();
         first.cancel_loser(call, permits);
         self.cancel_legs(call, permits);
-        Poll::Ready(result.map_err(|error| match error {
+        Poll::Ready(result.map_err(|error| match *error {
             // The last leg timed out in a queue, but another one did reach the service.
-            PolicyError::Elapsed(elapsed) if is_made => elapsed.in_queue(false).into(),
-            error => error,
+            PolicyError::Elapsed(elapsed) if is_made => Box::new(elapsed.in_queue(false).into()),
+            _ => error,
         }))
     }
 

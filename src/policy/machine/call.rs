@@ -1,10 +1,11 @@
 //! What all stages of one call can see.
 
-use std::future::{Future, Pending};
+use std::future::{Future, Pending, pending};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
-use mtaio_runtime::{DynRuntime, Runtime};
+use mtaio_runtime::{DynRuntime, Instant, Runtime};
 
 use crate::policy::attempt::Attempt;
 use crate::policy::context::CallContext;
@@ -14,10 +15,11 @@ use crate::policy::limits::{Admission, Permits, Place};
 use crate::policy::listener::{PolicyEvent, notify};
 use crate::policy::progress::Progress;
 use crate::policy::stages::{Shared, Stages};
-use crate::time::{Elapsed, Timeout};
+use crate::time::{Elapsed, Timeout, timeout_with_warning};
 
-/// The result of polling a stage. The value of a successful call stays with its [`Function`].
-pub(super) type Polled<E> = Poll<Result<(), PolicyError<E>>>;
+/// The result of polling a stage. The value of a successful call stays with its [`Function`], and an
+/// error is boxed, so that the stages pass this on in registers.
+pub(super) type Polled<E> = Poll<Result<(), Box<PolicyError<E>>>>;
 
 /// The user's function and its running futures, one for each leg.
 pub(super) trait Function<E> {
@@ -42,12 +44,14 @@ pub(super) struct Call<'a, 'p, E> {
     pub(super) context: &'a CallContext<'a>,
     pub(super) cost: Option<&'a CallCost>,
     pub(super) function: &'p mut dyn Function<E>,
+    /// Whether the deadline that the inner stages inherit is the policy's, and not the caller's.
+    pub(super) is_deadline_own: bool,
 }
 
 impl<'a, E> Call<'a, '_, E> {
     /// Passes the limiters of `place`. Returns the result of this poll unless they have all admitted
     /// the call.
-    #[inline]
+    #[inline(always)]
     pub(super) fn poll_admit(
         &self,
         cx: &mut Context<'_>,
@@ -57,25 +61,54 @@ impl<'a, E> Call<'a, '_, E> {
         if !permits.must_enter(place) {
             return None;
         }
-
-        let Self { policy, context, cost, .. } = *self;
-        let admission = Admission { limits: &policy.limits, cost, handover: context.handover };
-        match permits.poll_enter(cx, place, &admission) {
+        match self.poll_enter(cx, permits, place) {
             Poll::Ready(Ok(())) => None,
-            Poll::Ready(Err(error)) => {
-                self.report(PolicyEvent::Limited);
-                Some(Poll::Ready(Err(PolicyError::Limited(error))))
-            }
-            Poll::Pending => Some(Poll::Pending),
+            polled => Some(polled),
         }
     }
 
-    /// Reports a timeout or a missed deadline, and returns its error.
+    #[inline(never)]
+    fn poll_enter(
+        &self,
+        cx: &mut Context<'_>,
+        permits: &mut Permits<'a>,
+        place: &'a Place<E>,
+    ) -> Polled<E> {
+        let Self { policy, context, cost, .. } = *self;
+        let admission = Admission { limits: &policy.limits, cost, handover: context.handover };
+        permits.poll_enter(cx, place, &admission).map_err(|error| {
+            self.report(PolicyEvent::Limited);
+            Box::new(PolicyError::Limited(error))
+        })
+    }
+
+    /// Waits until `limit` after `began`, or until the current deadline if that is earlier.
+    #[inline(never)]
+    pub(super) fn poll_timer(
+        &self,
+        cx: &mut Context<'_>,
+        timer: &mut Option<Timer<'a>>,
+        began: Instant,
+        limit: Option<Duration>,
+    ) -> Poll<Elapsed> {
+        let Shared { rt, warning, .. } = self.policy;
+        let timer = match timer {
+            Some(timer) => timer,
+            None => {
+                timer.insert(timeout_with_warning(rt, limit, pending(), Some(warning)).since(began))
+            }
+        };
+        ready!(Pin::new(timer).poll(cx)).err().map_or(Poll::Pending, Poll::Ready)
+    }
+
+    /// Reports a timeout or a missed deadline, unless that is the caller's, and returns its error.
     #[cold]
-    pub(super) fn timed_out(&self, elapsed: Elapsed, progress: Progress) -> PolicyError<E> {
-        self.report(PolicyEvent::TimedOut { limit: elapsed.limit() });
+    pub(super) fn timed_out(&self, elapsed: Elapsed, progress: Progress) -> Box<PolicyError<E>> {
+        if self.is_deadline_own || !elapsed.is_inherited() {
+            self.report(PolicyEvent::TimedOut { limit: elapsed.limit() });
+        }
         // A call that never ran can be retried even if it isn't idempotent.
-        PolicyError::Elapsed(elapsed.in_queue(progress.has_waited && !progress.is_made))
+        Box::new(PolicyError::Elapsed(elapsed.in_queue(progress.has_waited && !progress.is_made)))
     }
 
     #[cold]
@@ -87,9 +120,12 @@ impl<'a, E> Call<'a, '_, E> {
 pub(super) type Sleep = <DynRuntime as Runtime>::Sleep;
 
 /// A timeout around nothing, which a stage polls after the stages inside it.
-pub(super) type Limit<'a> = Timeout<'a, Pending<()>, DynRuntime>;
+pub(super) type Timer<'a> = Timeout<'a, Pending<()>, DynRuntime>;
 
-#[inline]
-pub(super) fn poll_elapsed(limit: &mut Limit<'_>, cx: &mut Context<'_>) -> Poll<Elapsed> {
-    ready!(Pin::new(limit).poll(cx)).err().map_or(Poll::Pending, Poll::Ready)
+/// Empties `slot`. Unlike an assignment, this calls no destructor if it is already empty.
+#[inline(always)]
+pub(super) fn clear<T>(slot: &mut Option<T>) {
+    if slot.is_some() {
+        *slot = None;
+    }
 }

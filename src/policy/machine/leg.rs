@@ -1,44 +1,40 @@
 //! The stages inside a hedge: limiters, the breaker, more limiters and the timeout.
 
-use std::future::pending;
 use std::task::{Context, Poll, ready};
 
 use mtaio_runtime::Instant;
 
-use super::call::{Call, Limit, Polled, poll_elapsed};
+use super::call::{Call, Polled, Timer, clear};
 use crate::contain::{contain, discard};
 use crate::policy::attempt::Attempt;
 use crate::policy::breaker::Admitted;
 use crate::policy::limits::Permits;
 use crate::policy::order::Kind;
 use crate::policy::progress::{Progress, Reports};
-use crate::time::{start_time, timeout_with_warning};
+use crate::time::start_time;
 
 /// One call of the user's function, and the stages that guard it.
 pub(super) struct Leg<'a> {
     /// The position among the legs of its attempt, from 0.
     index: usize,
     admitted: Option<Admitted<'a>>,
-    /// Created when the function first waits.
-    timeout: Option<Timeout<'a>>,
-}
-
-struct Timeout<'a> {
+    /// When the function first waited, if it has a timeout.
     began: Instant,
-    limit: Limit<'a>,
+    /// What the function has done since then.
     progress: Progress,
+    timer: Option<Timer<'a>>,
 }
 
 impl<'a> Leg<'a> {
     #[inline]
     pub(super) const fn new(index: usize) -> Self {
-        Self { index, admitted: None, timeout: None }
+        Self { index, admitted: None, began: Instant::ZERO, progress: Progress::NONE, timer: None }
     }
 
     /// Returns when the timeout started, if it has.
     #[inline]
     pub(super) fn timed_since(&self) -> Option<Instant> {
-        self.timeout.as_ref().map(|timeout| timeout.began)
+        self.timer.as_ref().map(|_| self.began)
     }
 
     /// Polls the leg. Once that has ended, it holds nothing, and the next poll starts it again.
@@ -64,7 +60,7 @@ impl<'a> Leg<'a> {
     pub(super) fn cancel<E>(&mut self, call: &mut Call<'a, '_, E>, permits: &mut Permits<'a>) {
         let limits = &call.policy.limits;
         call.function.cancel(self.index);
-        self.timeout = None;
+        self.timer = None;
         permits.cancel(limits.outside(Kind::Timeout));
         self.admitted = None;
         permits.cancel(limits.outside(Kind::Breaker));
@@ -93,11 +89,12 @@ impl<'a> Leg<'a> {
     ) -> Polled<E> {
         let breaker = call.policy.breaker.as_ref().filter(|_| call.stages.has_breaker);
         if let Some(breaker) = breaker {
-            let admitted = match &mut self.admitted {
-                Some(admitted) => admitted,
-                None => self.admitted.insert(breaker.admit(attempt, call.context)?),
-            };
-            admitted.assume_failure();
+            if self.admitted.is_none() {
+                self.admitted = Some(
+                    breaker.admit(attempt, call.context).map_err(|open| Box::new(open.into()))?,
+                );
+            }
+            self.admitted.iter_mut().for_each(Admitted::assume_failure);
         }
 
         let place = call.policy.limits.outside(Kind::Timeout);
@@ -110,7 +107,7 @@ impl<'a> Leg<'a> {
         if let (Some(breaker), Some(admitted)) = (breaker, &mut self.admitted) {
             admitted.after_poll(before, &polled, || call.stages.reachable_deadline());
             if let Poll::Ready(result) = &polled {
-                breaker.end(admitted, result, call.context);
+                breaker.end(admitted, result.as_ref().err().map(|error| &**error), call.context);
                 self.admitted = None;
             }
         }
@@ -130,25 +127,23 @@ impl<'a> Leg<'a> {
             || (call.stages.retry.is_none() && call.stages.hedge.is_none());
         let polled = call.function.poll(cx, self.index, attempt, is_last);
         if polled.is_ready() {
-            self.timeout = None;
+            clear(&mut self.timer);
             return polled;
         }
+        if call.stages.timeout.is_none() {
+            return Poll::Pending;
+        }
 
-        let Some(limit) = call.stages.timeout else { return Poll::Pending };
-        let timeout = self.timeout.get_or_insert_with(|| {
-            let policy = call.policy;
-            let began = start_time(&policy.rt);
-            let limit =
-                timeout_with_warning(&policy.rt, Some(limit), pending(), Some(&policy.warning));
-            Timeout { began, limit: limit.since(began), progress: Progress::default() }
-        });
-
+        if self.timer.is_none() {
+            self.began = start_time(&call.policy.rt);
+            self.progress = Progress::NONE;
+        }
         // A wait for the limiters outside the timeout has ended, so it leaves no trace here.
-        timeout.progress.update(before);
-        let elapsed = ready!(poll_elapsed(&mut timeout.limit, cx));
-        let progress = timeout.progress;
+        self.progress.update(before);
+        let elapsed = ready!(call.poll_timer(cx, &mut self.timer, self.began, call.stages.timeout));
+
         call.function.cancel(self.index);
-        self.timeout = None;
-        Poll::Ready(Err(call.timed_out(elapsed, progress)))
+        self.timer = None;
+        Poll::Ready(Err(call.timed_out(elapsed, self.progress)))
     }
 }

@@ -4,7 +4,7 @@
 //! does the rest, and is compiled once for each error type.
 
 use std::future::Future;
-use std::mem;
+use std::mem::{self, ManuallyDrop};
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ pin_project! {
         #[pin]
         first: Option<C>,
         // The futures of a hedge's other legs.
-        others: Vec<Pin<Box<Option<C>>>>,
+        others: Others<C>,
         machine: Machine<'a, E>,
     }
 
@@ -71,7 +71,7 @@ impl<'a, F, C, E> Run<'a, F, C, E> {
         Self {
             start: Some(start),
             first: None,
-            others: Vec::new(),
+            others: None,
             machine: Machine {
                 policy,
                 cost,
@@ -80,7 +80,7 @@ impl<'a, F, C, E> Run<'a, F, C, E> {
                 phase: Phase::New,
                 is_reported: false,
                 coop: Coop::new(),
-                stack: Stack::new(first),
+                stack: ManuallyDrop::new(Stack::new(first)),
                 span,
             },
         }
@@ -102,15 +102,23 @@ where
 
         let result = ready!(this.machine.poll(cx, &mut function));
         *function.start = None;
-        result?;
+        result.map_err(|error| *error)?;
         Poll::Ready(Ok(function.value.unwrap_or_else(|| unreachable!("a leg has succeeded"))))
     }
+}
+
+/// A list of at most 99 futures. Unlike a `Vec`, it costs one word and one check while it is empty.
+type Others<C> = Option<Box<Other<C>>>;
+
+struct Other<C> {
+    future: Pin<Box<Option<C>>>,
+    next: Others<C>,
 }
 
 /// The futures of a call's legs.
 struct Futures<'p, C> {
     first: Pin<&'p mut Option<C>>,
-    others: &'p mut Vec<Pin<Box<Option<C>>>>,
+    others: &'p mut Others<C>,
 }
 
 impl<C> Futures<'_, C> {
@@ -123,11 +131,12 @@ impl<C> Futures<'_, C> {
     }
 
     #[cold]
-    fn other(others: &mut Vec<Pin<Box<Option<C>>>>, index: usize) -> Pin<&mut Option<C>> {
-        while others.len() <= index {
-            others.push(Box::pin(None));
+    fn other(mut others: &mut Others<C>, index: usize) -> Pin<&mut Option<C>> {
+        let new = || Box::new(Other { future: Box::pin(None), next: None });
+        for _ in 0..index {
+            others = &mut others.get_or_insert_with(new).next;
         }
-        others[index].as_mut()
+        others.get_or_insert_with(new).future.as_mut()
     }
 }
 
@@ -172,7 +181,7 @@ where
 
         let result = ready!(future.as_mut().as_pin_mut().map_or(Poll::Pending, |it| it.poll(cx)));
         future.set(None);
-        Poll::Ready(result.map(|value| self.value = Some(value)))
+        Poll::Ready(result.map(|value| self.value = Some(value)).map_err(Box::new))
     }
 
     fn cancel(&mut self, leg: usize) {
@@ -192,7 +201,9 @@ struct Machine<'a, E> {
     is_reported: bool,
     /// Makes a loop of calls that never wait yield to other tasks.
     coop: Coop,
-    stack: Stack<'a, E>,
+    /// It holds nothing unless the call is running, and `cancel` then empties it. So it needs no
+    /// destructor, which would check every stage.
+    stack: ManuallyDrop<Stack<'a, E>>,
     span: Span,
 }
 
@@ -224,7 +235,7 @@ impl<E> Machine<'_, E> {
 
         // The phase stays `Ended` if the poll panics.
         *phase = Phase::Ended;
-        let call = Call { policy, stages, context, cost: *cost, function };
+        let call = Call { policy, stages, context, cost: *cost, function, is_deadline_own: false };
         let mut polling = CancelOnPanic { stack, call };
         // This policy may be nested in another, which must see its call as running even while we
         // wait for a limiter.
@@ -256,7 +267,7 @@ impl<E> Machine<'_, E> {
         let _entered = span.enter();
         let stages = changed.as_deref().unwrap_or(&policy.first);
         // If the function's future panics when it is dropped, the guard still leaves the stages.
-        let call = Call { policy, stages, context, cost: *cost, function };
+        let call = Call { policy, stages, context, cost: *cost, function, is_deadline_own: false };
         let mut dropping = CancelOnPanic { stack, call };
         dropping.stack.cancel(&mut dropping.call);
         mem::forget(dropping);
