@@ -1,14 +1,15 @@
 //! The stages that span all attempts of a call: the deadline, the retry, and the limiters outside
 //! each.
 
-use std::future::{Future, pending};
+use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
 use mtaio_runtime::{Ambient, Instant};
 
 use super::attempt::Legs;
-use super::call::{Call, Limit, Polled, Sleep, poll_elapsed};
+use super::call::{Call, Polled, Sleep, Timer, clear};
 use crate::limit::DropHint;
 use crate::policy::attempt::Attempt;
 use crate::policy::error::PolicyError;
@@ -16,12 +17,14 @@ use crate::policy::limits::Permits;
 use crate::policy::order::Kind;
 use crate::policy::progress::{Progress, Reports};
 use crate::policy::retry::{Attempts, RetryStage};
-use crate::time::{Elapsed, Pause, recent, start_time, timeout_with_warning};
+use crate::time::{Elapsed, Pause, recent, start_time};
 
 /// The state of all stages of one call. Once the call has ended, they hold nothing.
 pub(super) struct Stack<'a, E> {
     first: Attempt,
-    deadline: Option<Deadline<'a>>,
+    deadline: Option<Deadline>,
+    /// Created when the call waits, unless the stages inside the deadline enforce it.
+    deadline_timer: Option<Timer<'a>>,
     attempts: Option<Attempts>,
     /// Created after the first failure.
     backoff: Option<Box<Backoff<E>>>,
@@ -30,13 +33,11 @@ pub(super) struct Stack<'a, E> {
     permits: Permits<'a>,
 }
 
-struct Deadline<'a> {
+struct Deadline {
     began: Instant,
     at: Instant,
     /// The earlier of this deadline and the caller's, when the call began.
     first_due: Instant,
-    /// Created when the call waits, unless the stages inside it enforce the deadline.
-    limit: Option<Limit<'a>>,
     progress: Progress,
 }
 
@@ -53,6 +54,7 @@ impl<'a, E> Stack<'a, E> {
         Self {
             first,
             deadline: None,
+            deadline_timer: None,
             attempts: None,
             backoff: None,
             legs: Legs::new(),
@@ -76,7 +78,7 @@ impl<'a, E> Stack<'a, E> {
     #[cold]
     pub(super) fn cancel(&mut self, call: &mut Call<'a, '_, E>) {
         self.cancel_inside_deadline(call);
-        self.deadline = None;
+        self.end_deadline();
         self.permits.cancel(call.policy.limits.outside(Kind::Deadline));
     }
 
@@ -84,13 +86,9 @@ impl<'a, E> Stack<'a, E> {
     /// during a poll.
     #[cold]
     pub(super) fn unwind(&mut self, call: &mut Call<'a, '_, E>) {
-        Ambient::current().with_deadline(self.due()).enter(|| self.cancel_inside_deadline(call));
+        let due = self.deadline.as_ref().map_or(Instant::MAX, |deadline| deadline.at);
+        Ambient::current().with_deadline(due).enter(|| self.cancel_inside_deadline(call));
         self.cancel(call);
-    }
-
-    #[inline]
-    fn due(&self) -> Instant {
-        self.deadline.as_ref().map_or(Instant::MAX, |deadline| deadline.at)
     }
 
     #[inline(always)]
@@ -100,52 +98,65 @@ impl<'a, E> Stack<'a, E> {
         call: &mut Call<'a, '_, E>,
         before: Reports,
     ) -> Polled<E> {
-        let inherited = Ambient::current();
-        if let (Some(limit), None) = (call.stages.deadline, &self.deadline) {
-            let began = start_time(&call.policy.rt);
-            let at = began.saturating_add(limit);
-            let callers = inherited.deadline().or_else(DropHint::current);
-            self.first = self.first.with_own_deadline(callers.is_none_or(|it| at < it));
-
-            let first_due = inherited.deadline().map_or(at, |it| it.min(at));
-            let progress = Progress::default();
-            self.deadline = Some(Deadline { began, at, first_due, limit: None, progress });
+        let entered = call.stages.deadline.map(|limit| self.enter_deadline(call, limit));
+        let place = call.policy.limits.outside(Kind::Retry);
+        let polled = match call.poll_admit(cx, &mut self.permits, place) {
+            None => self.poll_retry(cx, call),
+            Some(polled) => polled,
+        };
+        self.permits.after_poll(place, before, &polled);
+        if entered.is_none() {
+            return polled;
+        }
+        if polled.is_ready() {
+            self.end_deadline();
+            return polled;
         }
 
-        // The context is read on each poll, because it changes if the call moves to another task.
-        let ambient = inherited.clone().with_deadline(self.due());
-        let mut missed = Poll::Pending;
-        let polled = ambient.enter(|| {
-            let place = call.policy.limits.outside(Kind::Retry);
-            let polled = match call.poll_admit(cx, &mut self.permits, place) {
-                None => self.poll_retry(cx, call),
-                Some(polled) => polled,
-            };
-            self.permits.after_poll(place, before, &polled);
-
-            if polled.is_pending() {
-                missed = self.poll_missed(cx, call, before, ambient.deadline());
-            }
-            polled
-        });
-
-        if polled.is_ready() || missed.is_ready() {
-            self.deadline = None;
-        }
-        let Poll::Ready((elapsed, progress)) = missed else { return polled };
-        let is_own = inherited.deadline() != ambient.deadline();
-        let elapsed = if is_own { elapsed.of_own_deadline() } else { elapsed };
+        // The call is cancelled under its deadline, and the timeout is reported outside it.
+        let (elapsed, progress) = ready!(self.poll_missed(cx, call, before));
+        self.end_deadline();
+        drop(entered);
+        let elapsed = if call.is_deadline_own { elapsed.of_own_deadline() } else { elapsed };
         Poll::Ready(Err(call.timed_out(elapsed, progress)))
     }
 
-    /// Cancels a waiting call at `due`, which is the earlier of its deadline and its caller's.
-    #[inline]
+    /// Starts the deadline if the call is new, and makes it current until the guard is dropped.
+    #[inline(always)]
+    fn enter_deadline(
+        &mut self,
+        call: &mut Call<'a, '_, E>,
+        limit: Duration,
+    ) -> impl Sized + use<E> {
+        // The context is read on each poll, because it changes if the call moves to another task.
+        let inherited = Ambient::current();
+        let callers = inherited.deadline().unwrap_or(Instant::MAX);
+        let at = match &self.deadline {
+            Some(deadline) => deadline.at,
+            None => {
+                let began = start_time(&call.policy.rt);
+                let at = began.saturating_add(limit);
+                let dropped_at = inherited.deadline().or_else(DropHint::current);
+                self.first = self.first.with_own_deadline(dropped_at.is_none_or(|it| at < it));
+
+                let progress = Progress::default();
+                let first_due = at.min(callers);
+                self.deadline = Some(Deadline { began, at, first_due, progress });
+                at
+            }
+        };
+
+        call.is_deadline_own = at < callers;
+        inherited.with_deadline(at).install()
+    }
+
+    /// Cancels a waiting call at the earlier of its deadline and its caller's.
+    #[inline(always)]
     fn poll_missed(
         &mut self,
         cx: &mut Context<'_>,
         call: &mut Call<'a, '_, E>,
         before: Reports,
-        due: Option<Instant>,
     ) -> Poll<(Elapsed, Progress)> {
         let Some(deadline) = &mut self.deadline else { return Poll::Pending };
         deadline.progress.update(before);
@@ -153,21 +164,22 @@ impl<'a, E> Stack<'a, E> {
         // An attempt's timeout ends at the deadline at the latest, and the retry starts a backoff
         // only if that ends before the deadline. So most calls need no timer for it.
         let is_queued = self.permits.is_waiting() || self.legs.is_extra_queued();
-        let is_enforced =
-            call.stages.timeout.is_some() && !is_queued && due == Some(deadline.first_due);
-        if is_enforced && deadline.limit.is_none() {
+        let is_unchanged = Ambient::current().deadline() == Some(deadline.first_due);
+        let is_enforced = call.stages.timeout.is_some() && !is_queued && is_unchanged;
+        if is_enforced && self.deadline_timer.is_none() {
             return Poll::Pending;
         }
 
-        let limit = deadline.limit.get_or_insert_with(|| {
-            let policy = call.policy;
-            timeout_with_warning(&policy.rt, None, pending(), Some(&policy.warning))
-                .since(deadline.began)
-        });
-        let elapsed = ready!(poll_elapsed(limit, cx));
-        let progress = deadline.progress;
+        let (began, progress) = (deadline.began, deadline.progress);
+        let elapsed = ready!(call.poll_timer(cx, &mut self.deadline_timer, began, None));
         self.cancel_inside_deadline(call);
         Poll::Ready((elapsed, progress))
+    }
+
+    #[inline(always)]
+    fn end_deadline(&mut self) {
+        self.deadline = None;
+        clear(&mut self.deadline_timer);
     }
 
     #[inline(always)]
@@ -206,7 +218,7 @@ impl<'a, E> Stack<'a, E> {
         &mut self,
         cx: &mut Context<'_>,
         call: &Call<'a, '_, E>,
-        error: PolicyError<E>,
+        error: Box<PolicyError<E>>,
     ) -> Polled<E> {
         let policy = call.policy;
         let (Some(retry), Some(classify), Some(attempts)) =
@@ -217,7 +229,7 @@ impl<'a, E> Stack<'a, E> {
 
         let stage = RetryStage { rt: &policy.rt, retry, classify, log: &policy.warning.policy };
         let mut failure = self.backoff.as_mut().and_then(|backoff| backoff.failure.take());
-        match attempts.after(&stage, error, &mut failure, call.context) {
+        match attempts.after(&stage, *error, &mut failure, call.context) {
             Ok((wait, is_next)) => {
                 let mut pause = wait.pause(&policy.rt);
                 // A pause yields at least once, so this only arranges for the wake-up.
@@ -227,7 +239,7 @@ impl<'a, E> Stack<'a, E> {
             }
             Err(error) => {
                 self.end_retry();
-                Poll::Ready(Err(error))
+                Poll::Ready(Err(Box::new(error)))
             }
         }
     }
@@ -248,9 +260,9 @@ impl<'a, E> Stack<'a, E> {
         Poll::Ready(())
     }
 
-    #[inline]
+    #[inline(always)]
     fn end_retry(&mut self) {
-        self.backoff = None;
+        clear(&mut self.backoff);
         self.attempts = None;
     }
 
