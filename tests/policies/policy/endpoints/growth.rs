@@ -161,7 +161,10 @@ fn work_of_calls(builder: EndpointsBuilder<usize>, trouble: Trouble) -> Work {
 fn assert_flat(order: Order, trouble: Trouble) {
     for limits in [0, 1] {
         let work = |count| work_of_calls(with_limits(order(count), limits), trouble);
-        work(1_000).assert_at_most(1.2, work(40));
+        let mut base = work(40);
+        // In a long list, most calls are their endpoint's first, which allocates its breaker's window.
+        base.bytes += CALLS * 160;
+        work(1_000).assert_at_most(1.2, base);
     }
 }
 
