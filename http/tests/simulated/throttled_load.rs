@@ -82,8 +82,8 @@ fn requests_wait_for_a_quota_that_all_hosts_share() {
     Sim::explore(Explore::new().seeds(0..5), |rt| async move {
         assert_eq!(served_under_a_shared_quota(&rt, 100).await, 100);
 
-        // A longer overload outlasts the attempts of the requests that wait.
+        // In a longer overload, some requests use up their attempts.
         let served = served_under_a_shared_quota(&rt, 200).await;
-        assert!(served >= 100, "{served} of 200");
+        assert!(served >= 130, "{served} of 200");
     });
 }

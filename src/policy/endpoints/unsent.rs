@@ -78,12 +78,7 @@ impl<V: Send + Sync + 'static> Endpoints<V> {
     {
         async move {
             let handover = context.handover;
-            let mut route = Route::new(
-                Cow::Owned(Arc::clone(&self.0)),
-                policy.cost.clone(),
-                handover.is_some(),
-                first.is_only(),
-            );
+            let mut route = Route::new(Cow::Owned(Arc::clone(&self.0)), policy, handover, first);
             route.unsent = Some(Unsent { is_unsent, has_retry: AtomicBool::new(false) });
             let route = Arc::new(route);
             let is_unsent = |_: &E| route.unsent.as_ref().is_some_and(Unsent::is_unsent);
