@@ -36,7 +36,7 @@ pub(in crate::policy) trait Hold: Send {
 pub struct Holds {
     /// Innermost first, which is the order in which an ordinary call releases them.
     pub(super) held: Vec<Box<dyn Hold>>,
-    idle: Option<IdleTimer>,
+    idle: Option<Box<IdleTimer>>,
     ending: Ending,
 }
 
@@ -89,7 +89,7 @@ impl Holds {
     /// Of several idle timeouts, the shortest applies.
     pub(super) fn limit_idle(&mut self, timer: IdleTimer) {
         if self.idle.as_ref().is_none_or(|idle| timer.limit() < idle.limit()) {
-            self.idle = Some(timer);
+            self.idle = Some(Box::new(timer));
         }
     }
 }

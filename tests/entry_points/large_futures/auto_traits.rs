@@ -54,11 +54,12 @@ fn futures_of_policies_keep_their_auto_traits() {
     assert_impl!(settings.run(run), Send, UnwindSafe, RefUnwindSafe);
 
     let plain = Policy::builder(&rt).build().unwrap();
-    assert_impl!(plain.run(run), Send, Sync, UnwindSafe, RefUnwindSafe);
+    assert_impl!(plain.run(run), Send, UnwindSafe, RefUnwindSafe);
     assert_impl!(plain.run_stream(open), Send);
 
     let fallback = Fallback::value(1);
-    assert_impl!(fallback.run(plain.run(run)), Send, Sync, UnwindSafe, RefUnwindSafe);
+    assert_impl!(fallback.run(plain.run(run)), Send, UnwindSafe, RefUnwindSafe);
+    assert_impl!(fallback.run(run(Attempt::FIRST)), Send, Sync, UnwindSafe, RefUnwindSafe);
 
     let hosts = Endpoints::in_order([1]).build(&rt).unwrap();
     assert_impl!(hosts.run(&plain, |_, attempt| run(attempt)), Send);
