@@ -128,7 +128,8 @@ impl<E: 'static> Draft<E> {
             let budget = RetryBudgetBuilder(settings.budget.unwrap_or_default()).build_valid();
             Reload::new(settings, mem::take(&mut stages), budget)
         });
-        let first = reload.as_ref().map_or(stages, |it| it.stages(&it.settings(), &listeners));
+        let first =
+            reload.as_ref().map_or(stages.finish(), |it| it.stages(&it.settings(), &listeners));
 
         let idle_timeout = idle_timeout.map(|limit| {
             let policy = Some((listeners.clone(), warning.clone()));

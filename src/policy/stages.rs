@@ -51,6 +51,9 @@ pub(super) struct Stages {
     pub(super) hedge: Option<Hedge>,
     pub(super) has_breaker: bool,
     pub(super) timeout: Option<Duration>,
+    /// The deadline, if an attempt can run for half of it. Only such an attempt counts as a failure
+    /// for missing the deadline, so otherwise a breaker needn't read the clock.
+    pub(super) reachable_deadline: Option<Duration>,
 }
 
 impl Stages {
@@ -60,10 +63,10 @@ impl Stages {
         Times { deadline: self.deadline, max_time, hedge, timeout: self.timeout }.check()
     }
 
-    /// Returns the deadline's limit, if an attempt can run for half of it. Only such an attempt
-    /// counts as a failure for missing the deadline, so otherwise a breaker needn't read the clock.
-    pub(super) fn reachable_deadline(&self) -> Option<Duration> {
-        self.deadline.filter(|limit| self.timeout.is_none_or(|timeout| timeout >= *limit / 2))
+    /// Derives the fields that follow from the others.
+    pub(super) fn finish(self) -> Self {
+        let is_reachable = |limit: &Duration| self.timeout.is_none_or(|it| it >= *limit / 2);
+        Self { reachable_deadline: self.deadline.filter(is_reachable), ..self }
     }
 
     /// Returns the budget of the retry, or else of the hedge.
@@ -113,7 +116,9 @@ impl Reload {
             hedge,
             has_breaker: settings.breaker.is_some() || self.fixed.has_breaker,
             timeout: settings.timeout.or(self.fixed.timeout),
+            reachable_deadline: None,
         }
+        .finish()
     }
 
     /// Rejects `settings` if they enable a stage that the policy already has.

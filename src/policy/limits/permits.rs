@@ -54,7 +54,7 @@ impl<'a> Permits<'a> {
     /// Returns whether the call has yet to pass a limiter of `place`.
     #[inline(always)]
     pub(in crate::policy) fn must_enter<E>(&self, place: &Place<E>) -> bool {
-        !place.stages.is_empty() && self.count_in(place) < place.stages.len()
+        self.count_in(place) < place.stages.len()
     }
 
     /// Acquires the limiters of `place` that the call hasn't passed yet, one after another.
@@ -80,31 +80,8 @@ impl<'a> Permits<'a> {
 
     /// Records a poll of the stages inside `place` that began at `before`. If the call has ended,
     /// this releases its permits in that place.
-    #[inline(always)]
-    pub(in crate::policy) fn after_poll<E>(
-        &mut self,
-        place: &Place<E>,
-        before: Reports,
-        polled: &Poll<Result<(), Box<PolicyError<E>>>>,
-    ) {
-        if !place.stages.is_empty() {
-            self.update(place, before, polled);
-        }
-    }
-
-    /// Leaves the limiters of `place` and all those inside it, because the call is dropped.
-    pub(in crate::policy) fn cancel<E>(&mut self, place: &Place<E>) {
-        self.wait = None;
-        while self.count_in(place) > 0
-            && let Some(held) = self.held.pop()
-        {
-            held.cancel();
-        }
-        self.free_if_empty();
-    }
-
     #[inline(never)]
-    fn update<E>(
+    pub(in crate::policy) fn after_poll<E>(
         &mut self,
         place: &Place<E>,
         before: Reports,
@@ -125,6 +102,17 @@ impl<'a> Permits<'a> {
                 (Some(held), Err(error)) => held.fail(stage, error),
                 (None, _) => {}
             }
+        }
+        self.free_if_empty();
+    }
+
+    /// Leaves the limiters of `place` and all those inside it, because the call is dropped.
+    pub(in crate::policy) fn cancel<E>(&mut self, place: &Place<E>) {
+        self.wait = None;
+        while self.count_in(place) > 0
+            && let Some(held) = self.held.pop()
+        {
+            held.cancel();
         }
         self.free_if_empty();
     }

@@ -107,6 +107,12 @@ impl<E> Limits<E> {
         Self { places, streams: Arc::default() }
     }
 
+    /// Returns the place just outside `stage`, unless it has no limiters.
+    #[inline(always)]
+    pub(in crate::policy) fn occupied(&self, stage: Kind) -> Option<&Place<E>> {
+        Some(self.outside(stage)).filter(|place| !place.stages.is_empty())
+    }
+
     #[inline]
     pub(in crate::policy) const fn outside(&self, stage: Kind) -> &Place<E> {
         &self.places[stage as usize]

@@ -40,14 +40,14 @@ impl<'a> Legs<'a> {
         permits: &mut Permits<'a>,
         attempt: Attempt,
     ) -> Polled<E> {
-        let place = call.policy.limits.outside(Kind::Hedge);
+        let place = call.policy.limits.occupied(Kind::Hedge);
         let before = Reports::now();
         let polled = match (call.poll_admit(cx, permits, place), &call.stages.hedge) {
             (None, None) => self.first.poll(cx, call, permits, attempt),
             (None, Some(hedge)) => self.poll_hedge(cx, call, permits, attempt, hedge),
             (Some(polled), _) => polled,
         };
-        permits.after_poll(place, before, &polled);
+        place.inspect(|place| permits.after_poll(place, before, &polled));
         polled
     }
 

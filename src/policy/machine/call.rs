@@ -56,11 +56,9 @@ impl<'a, E> Call<'a, '_, E> {
         &self,
         cx: &mut Context<'_>,
         permits: &mut Permits<'a>,
-        place: &'a Place<E>,
+        place: Option<&'a Place<E>>,
     ) -> Option<Polled<E>> {
-        if !permits.must_enter(place) {
-            return None;
-        }
+        let place = place.filter(|place| permits.must_enter(place))?;
         match self.poll_enter(cx, permits, place) {
             Poll::Ready(Ok(())) => None,
             polled => Some(polled),

@@ -46,13 +46,13 @@ impl<'a> Leg<'a> {
         permits: &mut Permits<'a>,
         attempt: Attempt,
     ) -> Polled<E> {
-        let place = call.policy.limits.outside(Kind::Breaker);
+        let place = call.policy.limits.occupied(Kind::Breaker);
         let before = Reports::now();
         let polled = match call.poll_admit(cx, permits, place) {
             None => self.poll_breaker(cx, call, permits, attempt, before),
             Some(polled) => polled,
         };
-        permits.after_poll(place, before, &polled);
+        place.inspect(|place| permits.after_poll(place, before, &polled));
         polled
     }
 
@@ -97,15 +97,15 @@ impl<'a> Leg<'a> {
             self.admitted.iter_mut().for_each(Admitted::assume_failure);
         }
 
-        let place = call.policy.limits.outside(Kind::Timeout);
+        let place = call.policy.limits.occupied(Kind::Timeout);
         let polled = match call.poll_admit(cx, permits, place) {
             None => self.poll_timeout(cx, call, attempt, before),
             Some(polled) => polled,
         };
-        permits.after_poll(place, before, &polled);
+        place.inspect(|place| permits.after_poll(place, before, &polled));
 
         if let (Some(breaker), Some(admitted)) = (breaker, &mut self.admitted) {
-            admitted.after_poll(before, &polled, || call.stages.reachable_deadline());
+            admitted.after_poll(before, &polled, call.stages.reachable_deadline);
             if let Poll::Ready(result) = &polled {
                 breaker.end(admitted, result.as_ref().err().map(|error| &**error), call.context);
                 self.admitted = None;

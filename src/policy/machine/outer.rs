@@ -64,13 +64,13 @@ impl<'a, E> Stack<'a, E> {
 
     #[inline(always)]
     pub(super) fn poll(&mut self, cx: &mut Context<'_>, call: &mut Call<'a, '_, E>) -> Polled<E> {
-        let place = call.policy.limits.outside(Kind::Deadline);
+        let place = call.policy.limits.occupied(Kind::Deadline);
         let before = Reports::now();
         let polled = match call.poll_admit(cx, &mut self.permits, place) {
             None => self.poll_deadline(cx, call, before),
             Some(polled) => polled,
         };
-        self.permits.after_poll(place, before, &polled);
+        place.inspect(|place| self.permits.after_poll(place, before, &polled));
         polled
     }
 
@@ -99,12 +99,12 @@ impl<'a, E> Stack<'a, E> {
         before: Reports,
     ) -> Polled<E> {
         let entered = call.stages.deadline.map(|limit| self.enter_deadline(call, limit));
-        let place = call.policy.limits.outside(Kind::Retry);
+        let place = call.policy.limits.occupied(Kind::Retry);
         let polled = match call.poll_admit(cx, &mut self.permits, place) {
             None => self.poll_retry(cx, call),
             Some(polled) => polled,
         };
-        self.permits.after_poll(place, before, &polled);
+        place.inspect(|place| self.permits.after_poll(place, before, &polled));
         if entered.is_none() {
             return polled;
         }
