@@ -103,6 +103,31 @@ macro_rules! retry {
     };
 }
 
+/// The outcomes that eject the first of two endpoints. Only those may cause a failover.
+///
+/// It is a macro, because no one bound covers all error types that endpoints accept.
+macro_rules! ejecting {
+    ($policy:expr) => {{
+        let mut outcomes = Vec::new();
+        for outcome in ALL {
+            let policy = $policy();
+            let regions = Endpoints::in_order(["eu", "us"]).build(&rt()).unwrap();
+            let call = async |region: Arc<&'static str>, _attempt| match *region {
+                "eu" => attempt(outcome).await,
+                _ => Ok(()),
+            };
+            let results = join_all((0..10).map(|_| regions.run(&policy, call))).await;
+
+            let is_ejected = regions.handles()[0].stats().is_ejected;
+            assert!(results.iter().all(|result| result.is_ok() == is_ejected), "{outcome:?}");
+            if is_ejected {
+                outcomes.push(outcome);
+            }
+        }
+        outcomes
+    }};
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_whole_policy_neither_retries_nor_counts_a_permanent_error() {
     macro_rules! check {
@@ -135,7 +160,7 @@ async fn a_retry_and_its_breaker_follow_the_classifier() {
         ($policy:expr, $expected:expr) => {
             assert_eq!(retried($policy).await, $expected);
             assert_eq!(opening_the_breaker($policy).await, $expected);
-            assert_eq!(ejecting($policy).await, $expected);
+            assert_eq!(ejecting!($policy), $expected);
         };
     }
 
@@ -215,27 +240,6 @@ async fn opening_the_breaker<E: Marked>(policy: &dyn Fn() -> Policy<E>) -> Vec<O
         let policy = policy();
         join_all((0..10).map(|_| policy.run_once(|_attempt| attempt::<E>(outcome)))).await;
         if policy.run(async |_attempt| Ok(())).await.is_err() {
-            outcomes.push(outcome);
-        }
-    }
-    outcomes
-}
-
-/// The outcomes that eject the first of two endpoints. Only those may cause a failover.
-async fn ejecting<E: Marked>(policy: &dyn Fn() -> Policy<E>) -> Vec<Outcome> {
-    let mut outcomes = Vec::new();
-    for outcome in ALL {
-        let policy = policy();
-        let regions = Endpoints::in_order(["eu", "us"]).build(&rt()).unwrap();
-        let call = async |region: Arc<&'static str>, _attempt| match *region {
-            "eu" => attempt::<E>(outcome).await,
-            _ => Ok(()),
-        };
-        let results = join_all((0..10).map(|_| regions.run(&policy, call))).await;
-
-        let is_ejected = regions.handles()[0].stats().is_ejected;
-        assert!(results.iter().all(|result| result.is_ok() == is_ejected), "{outcome:?}");
-        if is_ejected {
             outcomes.push(outcome);
         }
     }
