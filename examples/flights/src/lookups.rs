@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use mtaio::cache::LoadError;
 use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter};
-use mtaio::monitor::{PolicyCounts, Registry};
+use mtaio::monitor::Registry;
 use mtaio::policy::{CircuitBreaker, Policy, PolicyError, Retry};
 use mtaio::{ConfigError, Retryable, Runtime, RuntimeExt, TtlCache};
 
@@ -39,8 +39,6 @@ pub type LookupError = LoadError<PolicyError<Fault>>;
 pub struct Lookups<R> {
     service: Arc<Service<R>>,
     policy: Policy<Fault>,
-    counts: PolicyCounts,
-    breaker: CircuitBreaker,
     rate: RateLimiter,
     permits: ConcurrencyLimiter,
     known_aircraft: TtlCache<String, Option<Aircraft>>,
@@ -69,9 +67,7 @@ impl<R: Runtime> Lookups<R> {
             .build()?;
         let rate = RateLimiter::new(rt, Rate::per_second(RATE)?, BURST)?;
         let permits = ConcurrencyLimiter::new(rt, MAX_CALLS)?;
-        let counts = PolicyCounts::new();
         let policy = Policy::builder(rt)
-            .listener(counts.clone())
             .retry(retry)
             .breaker(&breaker)
             .rate_limit(&rate)
@@ -83,8 +79,6 @@ impl<R: Runtime> Lookups<R> {
         Ok(Self {
             service,
             policy,
-            counts,
-            breaker,
             rate,
             permits,
             // The service's tables don't change, so cached results never expire.
@@ -107,13 +101,10 @@ impl<R: Runtime> Lookups<R> {
         let lookups = seen();
         registry.watch("airlines", move || Some(lookups.upgrade()?.known_airlines.stats()))?;
         let lookups = seen();
-        registry.watch("service", move || Some(lookups.upgrade()?.breaker.stats()))?;
-        let lookups = seen();
         registry.watch("service", move || Some(lookups.upgrade()?.rate.stats()))?;
         let lookups = seen();
         registry.watch("service", move || Some(lookups.upgrade()?.permits.stats()))?;
-        let counts = self.counts.clone();
-        registry.watch("service", move || counts.clone())?;
+        registry.watch_policy("service", &self.policy)?;
         Ok(())
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 use mtaio::cache::{CacheStats, Invalidate, LoadError};
 use mtaio::event::Event;
 use mtaio::limit::ConcurrencyLimiter;
-use mtaio::monitor::{PolicyCounts, Registry};
+use mtaio::monitor::Registry;
 use mtaio::policy::{CircuitBreaker, Policy, PolicyError, Retry};
 use mtaio::{ConfigError, EventEmitter, Runtime, TtlCache};
 
@@ -36,8 +36,6 @@ pub struct Backend {
     cache: Arc<TtlCache<String, Option<u32>>>,
     policy: Policy<Fault>,
     calls: ConcurrencyLimiter,
-    breaker: CircuitBreaker,
-    counts: PolicyCounts,
     emitter: EventEmitter,
 }
 
@@ -68,12 +66,10 @@ impl Backend {
         cache
             .invalidate_on(emitter, |change: &AircraftChanged| Invalidate::keys([&change.tailnum]));
 
-        let counts = PolicyCounts::new();
         let retry = Retry::builder()
             .first_delay(Duration::from_millis(2))
             .max_attempts(6)
             .only_retryable()
-            .listener(counts.clone())
             .build()?;
         let breaker = CircuitBreaker::builder(rt)
             .name("store")
@@ -92,15 +88,7 @@ impl Backend {
             .timeout(Duration::from_millis(100))
             .build()?
             .named("store")?;
-        Ok(Self {
-            store: store.clone(),
-            cache,
-            policy,
-            calls,
-            breaker,
-            counts,
-            emitter: emitter.clone(),
-        })
+        Ok(Self { store: store.clone(), cache, policy, calls, emitter: emitter.clone() })
     }
 
     /// Returns the seats of an aircraft, or `None` if the store doesn't know it.
@@ -144,11 +132,10 @@ impl Backend {
 
     /// Registers its components' metrics with `registry`.
     pub(crate) fn show(&self, registry: &Registry) -> Result<(), ConfigError> {
-        let Self { cache, calls, breaker, counts, emitter, .. } = self.clone();
+        let Self { cache, calls, emitter, .. } = self.clone();
         registry.watch("seats", move || cache.stats())?;
         registry.watch("store", move || calls.stats())?;
-        registry.watch("store", move || breaker.stats())?;
-        registry.watch("store", move || counts.clone())?;
+        registry.watch_policy("store", &self.policy)?;
         registry.watch("events", move || emitter.stats())?;
         Ok(())
     }
