@@ -3,9 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use futures::future::join_all;
+use futures::future::{join, join_all};
 use http::{Request, Response};
 use mtaio::policy::Endpoints;
+use mtaio::time::Deadline;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_http::ClientLayer;
 use mtaio_http::client::BaseUrl;
@@ -85,5 +86,37 @@ fn requests_wait_for_a_quota_that_all_hosts_share() {
         // In a longer overload, some requests use up their attempts.
         let served = served_under_a_shared_quota(&rt, 200).await;
         assert!(served >= 130, "{served} of 200");
+    });
+}
+
+/// Ada sends one request at a time, and Bob is too rare to show in each second that the hosts serve him.
+#[test]
+fn one_tenants_retries_do_not_lock_out_a_quiet_tenant() {
+    Sim::explore(Explore::new().seeds(0..5), |rt| async move {
+        let http = service_fn(|request: Request<Body>| {
+            std::future::ready(match request.uri().path() {
+                "/ada" => throttled(2),
+                _ => Ok(Response::new(Body::default())),
+            })
+        });
+        let layer = ClientLayer::new(&rt).unwrap().upstreams(["http://a.test", "http://b.test"]);
+        let client = layer.unwrap().wrap(http);
+        let end = rt.now() + ms(3_100) * 100;
+
+        let ada = async {
+            while rt.now() < end {
+                let _throttled = client.send(get("/ada")).await;
+                rt.sleep(ms(10)).await;
+            }
+        };
+        let bob = async |number: u32| {
+            rt.sleep(ms(3_100) * number).await;
+            let response = Deadline::after(&rt, ms(200)).run(&rt, client.send(get("/bob"))).await;
+            matches!(response, Ok(Ok(_)))
+        };
+        let ((), outcomes) = join(ada, join_all((0..100).map(bob))).await;
+
+        let served = outcomes.into_iter().filter(|is_served| *is_served).count();
+        assert!(served >= 95, "{served} of 100");
     });
 }
