@@ -28,6 +28,7 @@ use mtaio_runtime::{DynRuntime, Instant, Runtime, Sleep};
 use slab::Slab;
 
 use crate::contain::{contain, discard};
+use crate::liveness::has_ended;
 use crate::sync::Lock;
 
 /// A shorter timeout gets its own timer. This limits how often an alarm rings for nothing.
@@ -198,8 +199,14 @@ impl Alarm {
         drop(state);
         drop(timer);
 
-        // A runtime wakes its timers early when it shuts down, and tokio then panics in new ones.
-        let mut is_running = rt.now() >= self.first_due - LEAD;
+        if waiting.is_empty() {
+            return;
+        }
+
+        // A runtime wakes its timers when it shuts down, and tokio then panics in new ones. The time
+        // alone can't rule that out, since the alarm is overdue if nobody has driven the runtime.
+        let is_live = contain(|| rt.now() >= self.first_due - LEAD && !has_ended(&rt));
+        let mut is_running = is_live.map_err(discard).unwrap_or(false);
         for (key, due, waker) in waiting {
             // A waker that panics must not keep the other timeouts from firing.
             let armed = contain(|| is_running.then(|| arm(&rt, due, &waker)).flatten());

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::task::Poll;
 use std::time::SystemTime;
 
+use futures_util::FutureExt;
 use mtaio_runtime::TaskName;
 
 use super::*;
@@ -131,6 +132,18 @@ fn a_shutdown_wakes_the_timeouts_and_fires_none() {
     }
 }
 
+/// Tokio panics when such a timer is polled. The alarm is overdue if nobody has driven the runtime.
+#[test]
+fn a_shutdown_creates_no_timer_even_if_the_alarm_is_overdue() {
+    for now in [0, 960, 5_000] {
+        let rt = Manual::new();
+        let _waits = [1_000, 9_000].map(|due| Wait::start(&rt, due));
+
+        rt.shut_down_at(now);
+        assert_eq!(lock(&rt.0).created, 1, "at {now} ms");
+    }
+}
+
 #[test]
 fn two_runtimes_on_one_thread_share_nothing() {
     let stopped = Manual::new();
@@ -222,7 +235,7 @@ fn at(millis: u64) -> Instant {
     Instant::ZERO + Duration::from_millis(millis)
 }
 
-/// A runtime that has only timers.
+/// A runtime that has only timers, and tasks that never wait.
 #[derive(Clone)]
 struct Manual(Arc<Mutex<Driver>>);
 
@@ -287,8 +300,10 @@ impl Runtime for Manual {
         ManualSleep { rt: self.clone(), id: driver.created, due }
     }
 
-    fn spawn_detached<F>(&self, _: TaskName, _: F) {
-        unreachable!()
+    fn spawn_detached<F: Future<Output = ()>>(&self, _: TaskName, future: F) {
+        if !lock(&self.0).is_shut_down {
+            future.now_or_never().unwrap();
+        }
     }
 
     fn spawn_blocking(&self, _: Box<dyn FnOnce() + Send>) {
