@@ -12,7 +12,7 @@ use mtaio::TtlCache;
 use mtaio::cache::{DistributedCache, LayeredCache, MemoryNode};
 use mtaio::limit::{Rate, RateLimiter};
 use mtaio::pipeline::pipeline;
-use mtaio::policy::{Endpoints, Fallback, Hedge, Policy, PolicySettings, UnlessPermanent};
+use mtaio::policy::{Attempt, Endpoints, Fallback, Hedge, Policy, PolicySettings, UnlessPermanent};
 use mtaio_tokio::CurrentTokio;
 
 /// Fails to compile unless the future has all of the traits.

@@ -70,7 +70,7 @@ fn the_policies_of_a_per_key_share_one_warning_even_after_evictions() {
     let found = warnings(async |rt| {
         let policies: PerKey<u32, Policy<String>> = PerKey::builder(&rt)
             .idle_after(ms(1_000))
-            .build(|rt, _| Ok(Policy::builder(rt).rate_limit(&limiter(rt)).build()?))?;
+            .build(|rt, _| Policy::builder(rt).rate_limit(&limiter(rt)).build())?;
         for key in [1, 2, 3, 1] {
             overload(&rt, async || policies.get(&key).unwrap().run(async |_| Ok(())).await).await;
             rt.sleep(ms(10_000)).await;

@@ -163,9 +163,8 @@ async fn new_settings_do_not_count_as_a_clone<R: Runtime>(rt: R) {
 async fn policies_share_a_quota_from_another_map_however_long_it_is_idle<R: Runtime>(rt: R) {
     let quotas = per_key(&rt, rate);
     let of_tenants = quotas.clone();
-    let routes: PerKey<u32, Policy<io::Error>> = per_key(&rt, move |rt| {
-        Ok(Policy::<()>::builder(rt).rate_limit(&*of_tenants.get(&1)?).build()?)
-    });
+    let routes: PerKey<u32, Policy<io::Error>> =
+        per_key(&rt, move |rt| Policy::builder(rt).rate_limit(&*of_tenants.get(&1)?).build());
     let _first = routes.get(&1).unwrap();
     left_after_idling(&rt, &quotas).await;
 

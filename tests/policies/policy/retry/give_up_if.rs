@@ -287,43 +287,47 @@ fn a_cancelled_call_leaves_nothing_behind() {
 
 /// Makes calls that end at random, directly and through endpoints, and describes all that a caller
 /// or an operator can see of them. `mark` converts each error.
-fn history<E, C>(seed: u64, classify: C, mark: fn(io::Error) -> E) -> Vec<String>
-where
-    E: Send + 'static,
-    C: Classify<E> + Clone + Send + Sync + 'static,
-{
-    Sim::run(seed, async |rt| {
-        let settings = PolicySettings {
-            hedge: seed.is_multiple_of(2).then_some(HedgeSettings { after: ms(50), at_most: 2 }),
-            retry: Some(RetrySettings { jitter: Jitter::None, ..RetrySettings::default() }),
-            timeout: Some(SECOND),
-            ..PolicySettings::default()
-        };
-        let policy = Policy::builder(&rt).settings(&settings, classify).expect("valid settings");
-        let policy = policy.build().expect("valid settings");
-        let endpoints = Endpoints::in_order([0, 1]).build(&rt).expect("valid settings");
-        let call = async || {
-            rt.sleep(ms(rt.entropy() % 80)).await;
-            Err(mark(match rt.entropy() % 8 {
-                0 => return Ok(()),
-                1 => pending().await,
-                2 => busy(ms(300)),
-                3 => io::Error::other(GiveUp::new("invalid")),
-                4 | 5 => missing(),
-                _ => reset(),
-            }))
-        };
+///
+/// It is a macro, because no one bound covers all error types that endpoints accept.
+macro_rules! history {
+    ($seed:expr, $classify:expr, $mark:expr) => {{
+        let (seed, classify, mark): (u64, _, fn(io::Error) -> _) = ($seed, $classify, $mark);
+        Sim::run(seed, async |rt| {
+            let settings = PolicySettings {
+                hedge: seed
+                    .is_multiple_of(2)
+                    .then_some(HedgeSettings { after: ms(50), at_most: 2 }),
+                retry: Some(RetrySettings { jitter: Jitter::None, ..RetrySettings::default() }),
+                timeout: Some(SECOND),
+                ..PolicySettings::default()
+            };
+            let policy =
+                Policy::builder(&rt).settings(&settings, classify).expect("valid settings");
+            let policy = policy.build().expect("valid settings");
+            let endpoints = Endpoints::in_order([0, 1]).build(&rt).expect("valid settings");
+            let call = async || {
+                rt.sleep(ms(rt.entropy() % 80)).await;
+                Err(mark(match rt.entropy() % 8 {
+                    0 => return Ok(()),
+                    1 => pending().await,
+                    2 => busy(ms(300)),
+                    3 => io::Error::other(GiveUp::new("invalid")),
+                    4 | 5 => missing(),
+                    _ => reset(),
+                }))
+            };
 
-        let mut history = Vec::new();
-        for _ in 0..40 {
-            let direct = policy.run(|_| call()).await.map_err(|error| error.attempts());
-            let routed = endpoints.run(&policy, |_, _| call()).await;
-            let routed = routed.map_err(|error| error.attempts());
-            let stats = (policy.breaker_stats(), endpoints.stats());
-            history.push(format!("{:?} {direct:?} {routed:?} {stats:?}", rt.now()));
-        }
-        history
-    })
+            let mut history = Vec::new();
+            for _ in 0..40 {
+                let direct = policy.run(|_| call()).await.map_err(|error| error.attempts());
+                let routed = endpoints.run(&policy, |_, _| call()).await;
+                let routed = routed.map_err(|error| error.attempts());
+                let stats = (policy.breaker_stats(), endpoints.stats());
+                history.push(format!("{:?} {direct:?} {routed:?} {stats:?}", rt.now()));
+            }
+            history
+        })
+    }};
 }
 
 #[test]
@@ -333,8 +337,8 @@ fn a_permanent_error_has_exactly_the_effects_of_a_give_up() {
         false => anyhow::Error::new(error),
     };
     for seed in first_seeds(scaled(200)) {
-        let expected = history(seed, UnlessPermanent, mark);
-        let found = history(seed, give_up_if(is_missing), |error| error);
+        let expected = history!(seed, UnlessPermanent, mark);
+        let found = history!(seed, give_up_if(is_missing), |error| error);
         for (found, expected) in found.iter().zip(&expected) {
             assert_eq!(found, expected, "seed {seed}");
         }
