@@ -2,10 +2,13 @@
 
 use std::future::Future;
 use std::hint::black_box;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::future::try_join_all;
 use mtaio_tokio::Tokio;
+use smol::Executor;
 use tokio::runtime::Builder;
 
 pub(crate) use crate::Outcome;
@@ -13,6 +16,9 @@ use crate::measure::{Number, cpu_nanos, median};
 
 /// A wall ratio is printed only if it is further than this from the CPU ratio.
 const WALL_TOLERANCE: f64 = 0.02;
+
+/// The number of tasks in [`TokioHost::in_tasks`].
+const TASKS: u64 = 16;
 
 /// The columns that [`print_each_peer`] fills.
 pub(crate) const COLUMNS: &[&str] =
@@ -190,6 +196,24 @@ pub(crate) fn repeated<T>(operation: impl Fn() -> T + 'static) -> Side {
     })
 }
 
+/// The runtimes that the benchmarks share.
+pub(crate) struct Hosts {
+    /// A `current_thread` runtime, and a multi-thread runtime with a worker for each core.
+    pub(crate) flavors: [TokioHost; 2],
+    /// A multi-thread runtime with one worker, which has no other worker to wake or contend with.
+    pub(crate) one_worker: TokioHost,
+}
+
+impl Hosts {
+    pub(crate) fn new() -> Outcome<Self> {
+        let flavors = [
+            TokioHost::new("current_thread", Builder::new_current_thread())?,
+            TokioHost::new("multi_thread", Builder::new_multi_thread())?,
+        ];
+        Ok(Self { flavors, one_worker: TokioHost::with_workers("one worker", 1)? })
+    }
+}
+
 /// A tokio runtime, and our adapter for it.
 #[derive(Clone)]
 pub(crate) struct TokioHost {
@@ -199,19 +223,15 @@ pub(crate) struct TokioHost {
 }
 
 impl TokioHost {
-    /// One with a single thread, and one with a thread for each core.
-    pub(crate) fn both() -> Outcome<[Self; 2]> {
-        Ok([
-            Self::new("current_thread", Builder::new_current_thread())?,
-            Self::new("multi_thread", Builder::new_multi_thread())?,
-        ])
+    /// Creates a runtime with two workers, however many cores there are.
+    pub(crate) fn two_workers() -> Outcome<Self> {
+        Self::with_workers("two workers", 2)
     }
 
-    /// One with two worker threads, however many cores there are.
-    pub(crate) fn two_threads() -> Outcome<Self> {
+    fn with_workers(name: &'static str, workers: usize) -> Outcome<Self> {
         let mut runtime = Builder::new_multi_thread();
-        runtime.worker_threads(2);
-        Self::new("two threads", runtime)
+        runtime.worker_threads(workers);
+        Self::new(name, runtime)
     }
 
     fn new(name: &'static str, mut runtime: Builder) -> Outcome<Self> {
@@ -236,4 +256,32 @@ impl TokioHost {
             runtime.block_on(runtime.spawn(timed))?
         })
     }
+
+    /// Divides the operations among several tasks. `body` gets the numbers of one task's operations.
+    pub(crate) fn in_tasks<F>(&self, body: impl Fn(Range<u64>) -> F + 'static) -> Side
+    where
+        F: Future<Output = Outcome> + Send + 'static,
+    {
+        self.side(move |count| {
+            let share = |task| body(count * task / TASKS..count * (task + 1) / TASKS);
+            let tasks = Vec::from_iter((0..TASKS).map(share));
+            async move { try_join_all(tasks.into_iter().map(tokio::spawn)).await?.into_iter().collect() }
+        })
+    }
+}
+
+/// Times `body` in a task, like [`TokioHost::side`].
+pub(crate) fn smol_side<F>(
+    executor: &Arc<Executor<'static>>,
+    body: impl Fn(u64) -> F + 'static,
+) -> Side
+where
+    F: Future<Output = Outcome> + Send + 'static,
+{
+    let executor = Arc::clone(executor);
+    Box::new(move |count| {
+        let start = Instant::now();
+        smol::block_on(executor.run(executor.spawn(body(count))))?;
+        Ok(start.elapsed().as_nanos() as f64)
+    })
 }

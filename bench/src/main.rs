@@ -19,15 +19,15 @@ use mtaio_bench::measure;
 
 use crate::benchmarks::TABLES;
 use crate::catalog::Entry;
-use crate::harness::TokioHost;
+use crate::harness::Hosts;
 
 const HELP: &str = "\
 Compares mtaio with its peers.
 
 usage: mtaio-bench [OPTIONS] [NAME]
 
-  NAME          run only this table (components, pipelines or threads), or else the
-                benchmarks whose names contain NAME
+  NAME          run only this table (hot-paths, calls, components, pipelines or threads),
+                or else the benchmarks whose names contain NAME
   --quick       at most 5 rounds instead of 31
   --check       exit with code 1 if a target is missed
   --alone SIDE  for a profiler: set up only the benchmark called NAME, or else the first match,
@@ -91,7 +91,7 @@ fn run() -> Outcome<ExitCode> {
 
 /// Sets up one benchmark, and runs one of its sides.
 fn run_alone(options: &Options, side: &str) -> Outcome {
-    let hosts = TokioHost::both()?;
+    let hosts = Hosts::new()?;
     let entries = TABLES.iter().flat_map(|table| table.select(&options.name, &hosts));
     // An exact match wins, because some names are part of an earlier one.
     let Entry { name, set_up } =
@@ -104,7 +104,7 @@ fn run_alone(options: &Options, side: &str) -> Outcome {
 }
 
 fn compare(options: &Options) -> Outcome<ExitCode> {
-    let hosts = TokioHost::both()?;
+    let hosts = Hosts::new()?;
     let mut has_run = false;
     let mut code = ExitCode::SUCCESS;
     for table in &TABLES {

@@ -22,10 +22,13 @@ const INTEGER_TARGET: Target = Target::Cpu(1.4);
 const TTL_TARGET: Target = Target::Cpu(0.8);
 const STRING_TARGET: Target = Target::Cpu(1.25);
 
+pub(super) fn list_hot_paths<'a>(catalog: &mut Catalog<'a>, host: &'a TokioHost) {
+    catalog.add("cache hit with a TTL", || hits_with_defaults(&host.adapter, &Load::hits()));
+    catalog.add("cache hit with a TTL, `get_or_load`", || hits_with_loader(host, &Load::hits()));
+}
+
 pub(super) fn list<'a>(catalog: &mut Catalog<'a>, host: &'a TokioHost) {
     let rt = &host.adapter;
-    catalog.add("cache hit, default settings", || hits_with_defaults(rt, &Load::hits()));
-    catalog.add("cache hit in `get_or_load`", || hits_with_loader(host, &Load::hits()));
     catalog.add("cache hit, no TTL, integer keys", || {
         requests(rt, &Load::hits(), |key| key, INTEGER_TARGET)
     });

@@ -17,13 +17,19 @@ use crate::harness::{Benchmark, Outcome, Side, Target, TokioHost};
 
 const CONCURRENCY: usize = 64;
 
-pub(super) fn list<'a>(catalog: &mut Catalog<'a>, host: &'a TokioHost) {
-    for (endpoints, label) in [(3, "3"), (20, "20"), (100, "100"), (1_000, "1,000")] {
-        catalog.add(format!("call through {label} `Endpoints`"), move || {
-            let benchmark = Benchmark::new(ours(host, endpoints)?);
-            Ok(benchmark.peer("tower's p2c", Some(Target::Cpu(2.5)), tower(host, endpoints)))
-        });
-    }
+pub(super) fn list_hot_paths<'a>(catalog: &mut Catalog<'a>, host: &'a TokioHost) {
+    catalog.add("call through 3 `Endpoints`", || beside_p2c(host, 3, 1.3));
+    catalog.add("call through 1,000 `Endpoints`", || beside_p2c(host, 1_000, 1.3));
+}
+
+pub(super) fn list_variants<'a>(catalog: &mut Catalog<'a>, host: &'a TokioHost) {
+    catalog.add("call through 20 `Endpoints`", || beside_p2c(host, 20, 2.5));
+    catalog.add("call through 100 `Endpoints`", || beside_p2c(host, 100, 2.5));
+}
+
+fn beside_p2c(host: &TokioHost, endpoints: u32, target: f64) -> Outcome<Benchmark> {
+    let benchmark = Benchmark::new(ours(host, endpoints)?);
+    Ok(benchmark.peer("tower's p2c", Some(Target::Cpu(target)), tower(host, endpoints)))
 }
 
 fn ours(host: &TokioHost, endpoints: u32) -> Outcome<Side> {

@@ -12,7 +12,7 @@ use super::policies::MANY;
 use crate::catalog::Catalog;
 use crate::harness::{Benchmark, Outcome, Side, Target, TokioHost, repeated};
 
-pub(super) fn list<'a>(catalog: &mut Catalog<'a>, host: &'a TokioHost) {
+pub(super) fn list_hot_paths<'a>(catalog: &mut Catalog<'a>, host: &'a TokioHost) {
     let rt = &host.adapter;
     catalog.add("rate limit check", || rate_check(rt, 1.1));
     catalog.add("rate limit check by key", || keyed_rate_check(rt, 0.9));
@@ -21,11 +21,11 @@ pub(super) fn list<'a>(catalog: &mut Catalog<'a>, host: &'a TokioHost) {
 
 fn rate_check(rt: &Tokio, target: f64) -> Outcome<Benchmark> {
     let ours = RateLimiter::new(rt, Rate::per_second(MANY.get())?, u32::MAX)?;
-    let ours = repeated(move || ours.try_acquire().is_ok());
+    let ours = admitted(move || ours.try_acquire().is_ok());
 
     let quota = Quota::per_second(MANY).allow_burst(NonZeroU32::MAX);
     let theirs = governor::RateLimiter::direct_with_clock(quota, DefaultClock::default());
-    let theirs = repeated(move || theirs.check().is_ok());
+    let theirs = admitted(move || theirs.check().is_ok());
 
     let benchmark = Benchmark::new(ours);
     Ok(benchmark.peer("governor", Some(Target::Cpu(target)), theirs))
@@ -60,5 +60,10 @@ fn beside_keyed_governor(ours: Side, target: f64) -> Benchmark {
 /// Checks 10,000 keys in turn.
 fn each_key(check: impl Fn(u64) -> bool + 'static) -> Side {
     let key = Cell::new(0);
-    repeated(move || check(key.replace((key.get() + 1) % 10_000)))
+    admitted(move || check(key.replace((key.get() + 1) % 10_000)))
+}
+
+/// Repeats a check that must pass, since a rejection takes a different path.
+fn admitted(check: impl Fn() -> bool + 'static) -> Side {
+    repeated(move || assert!(check(), "the limiter rejected a call"))
 }

@@ -21,13 +21,13 @@ mod timed_batch;
 use mtaio_bench::measure::Number;
 
 use crate::catalog::{Catalog, Entry};
-use crate::harness::{COLUMNS, Row, TokioHost, print_each_peer};
+use crate::harness::{COLUMNS, Hosts, Row, print_each_peer};
 
 /// A table of `docs/reference/benchmarks.md`.
 pub(crate) struct Table {
     pub(crate) name: &'static str,
     pub(crate) columns: &'static [&'static str],
-    list: for<'a> fn(&mut Catalog<'a>, &'a [TokioHost; 2]),
+    list: for<'a> fn(&mut Catalog<'a>, &'a Hosts),
     /// Prints the results of one benchmark.
     pub(crate) print: fn(&[Row]),
 }
@@ -35,7 +35,7 @@ pub(crate) struct Table {
 impl Table {
     /// Returns this table's benchmarks that `name` selects. It is either a table's name, or a part
     /// of a benchmark's name.
-    pub(crate) fn select<'a>(&self, name: &str, hosts: &'a [TokioHost; 2]) -> Vec<Entry<'a>> {
+    pub(crate) fn select<'a>(&self, name: &str, hosts: &'a Hosts) -> Vec<Entry<'a>> {
         let mut catalog = Catalog::default();
         (self.list)(&mut catalog, hosts);
 
@@ -47,12 +47,14 @@ impl Table {
     }
 }
 
-pub(crate) const TABLES: [Table; 3] = [
+pub(crate) const TABLES: [Table; 5] = [
+    Table { name: "hot-paths", columns: COLUMNS, list: hot_paths, print: print_each_peer },
+    Table { name: "calls", columns: COLUMNS, list: calls, print: print_each_peer },
     Table { name: "components", columns: COLUMNS, list: components, print: print_each_peer },
     Table {
         name: "pipelines",
         columns: &["work", "mtaio", "futures", "tasks and channels", "pumps", "par-stream"],
-        list: pipelines::list,
+        list: |catalog, hosts| pipelines::list(catalog, &hosts.flavors),
         print: print_peers_side_by_side,
     },
     Table {
@@ -67,19 +69,35 @@ pub(crate) const TABLES: [Table; 3] = [
             "two threads",
             "speedup",
         ],
-        list: threads::list,
+        list: |catalog, hosts| threads::list(catalog, &hosts.flavors),
         print: threads::print,
     },
 ];
 
-fn components<'a>(catalog: &mut Catalog<'a>, hosts: &'a [TokioHost; 2]) {
+/// Lists the operations that a service pays for on each request.
+fn hot_paths<'a>(catalog: &mut Catalog<'a>, hosts: &'a Hosts) {
+    let host = &hosts.one_worker;
+    tasks::list_hot_paths(catalog, host);
+    policies::list_hot_paths(catalog, host);
+    request::list_hot_paths(catalog, host);
+    cache::list_hot_paths(catalog, host);
+    limits::list_hot_paths(catalog, host);
+    endpoints::list_hot_paths(catalog, host);
+}
+
+/// Lists variants of the hot paths, with other runtimes, policies and sizes.
+fn calls<'a>(catalog: &mut Catalog<'a>, hosts: &'a Hosts) {
+    policies::list_variants(catalog, hosts);
+    request::list_variants(catalog, &hosts.one_worker);
+    endpoints::list_variants(catalog, &hosts.one_worker);
+}
+
+fn components<'a>(catalog: &mut Catalog<'a>, hosts: &'a Hosts) {
+    let hosts = &hosts.flavors;
     let [one_thread, _] = hosts;
-    request::list(catalog, one_thread);
     tasks::list(catalog, hosts);
     cache::list(catalog, one_thread);
-    limits::list(catalog, one_thread);
     policies::list(catalog, one_thread);
-    endpoints::list(catalog, one_thread);
     metrics::list(catalog, one_thread);
     event::list(catalog, one_thread);
     streams::list(catalog, one_thread);

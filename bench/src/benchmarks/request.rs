@@ -2,14 +2,12 @@
 //! tasks share the components, which have their default settings.
 
 use std::hint::black_box;
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::Instant;
 
-use futures::future::try_join_all;
 use mtaio::cache::TtlCache;
 use mtaio::monitor::Registry;
-use mtaio::policy::{Attempt, Policy, Stage, UnlessPermanent};
+use mtaio::policy::{Attempt, Policy, UnlessPermanent};
 use mtaio::settings::CacheSettings;
 use tower::util::BoxCloneSyncService;
 use tower::{BoxError, ServiceExt};
@@ -22,68 +20,46 @@ use super::threads::{CAPACITY, KEYS, ROUND, key};
 use crate::catalog::Catalog;
 use crate::harness::{Benchmark, Outcome, Side, Target, TokioHost};
 
-const TASKS: u64 = 16;
-const WITH_BREAKER: &str = "other crates, with a breaker";
-const WITHOUT_BREAKER: &str = "other crates, without a breaker";
-
-pub(super) fn list<'a>(catalog: &mut Catalog<'a>, one_thread: &'a TokioHost) {
-    let two_threads = TokioHost::two_threads;
-    let targets =
-        Targets { with_breaker: Some(Target::Cpu(0.85)), without_breaker: Some(Target::Cpu(1.25)) };
-
-    catalog.add("a whole request, one thread", || typed(one_thread, targets));
-    catalog.add("a whole request, two threads", move || typed(&two_threads()?, Targets::default()));
-    catalog.add("a whole request, stored policy, one thread", || stored(one_thread));
-    catalog.add("a whole request, stored policy, two threads", move || stored(&two_threads()?));
-    catalog.add("a whole request, watched policy, one thread", || watched(one_thread));
-    catalog.add("a whole request, watched policy, two threads", move || watched(&two_threads()?));
+pub(super) fn list_hot_paths<'a>(catalog: &mut Catalog<'a>, host: &'a TokioHost) {
+    catalog.add("a whole request", || request(host, Some(Target::Cpu(0.8))));
 }
 
-#[derive(Default)]
-struct Targets {
-    with_breaker: Option<Target>,
-    without_breaker: Option<Target>,
+pub(super) fn list_variants<'a>(catalog: &mut Catalog<'a>, host: &'a TokioHost) {
+    let two_workers = TokioHost::two_workers;
+    catalog.add("a whole request, two workers", move || request(&two_workers()?, None));
+    catalog.add("a whole request, watched policy", || watched(host));
+    catalog.add("a whole request, watched policy, two workers", move || watched(&two_workers()?));
 }
 
-fn typed(host: &TokioHost, targets: Targets) -> Outcome<Benchmark> {
+/// The target applies to the peers without a breaker.
+fn request(host: &TokioHost, target: Option<Target>) -> Outcome<Benchmark> {
     let policy = Policy::standard(&host.adapter, UnlessPermanent);
-    let with_breaker = default_layers_with_breaker(answer_later_or_any_error)?;
-    let without_breaker = default_layers(answer_later_or_any_error);
+    let call = answer_later_or_any_error;
+
+    let plain = theirs(host, default_layers(call))?;
+    let boxed = theirs(host, BoxCloneSyncService::new(default_layers(call)))?;
+    let with_breaker = theirs(host, default_layers_with_breaker(call)?)?;
 
     Ok(Benchmark::new(ours(host, policy, Registry::new())?)
         .round(ROUND)
-        .peer(WITH_BREAKER, targets.with_breaker, theirs(host, with_breaker)?)
-        .peer(WITHOUT_BREAKER, targets.without_breaker, theirs(host, without_breaker)?))
+        .peer("other crates, without a breaker", target, plain)
+        .peer("other crates, boxed, without a breaker", target, boxed)
+        .peer("other crates, with a breaker", None, with_breaker))
 }
 
-/// Every side erases the type of its policy, as it would for a struct field.
-fn stored(host: &TokioHost) -> Outcome<Benchmark> {
-    let policy = Policy::standard(&host.adapter, UnlessPermanent).into_dyn::<BoxError>();
-    let with_breaker = default_layers_with_breaker(answer_later_or_any_error)?;
-    let without_breaker = default_layers(answer_later_or_any_error);
-
-    Ok(Benchmark::new(ours(host, policy, Registry::new())?)
-        .round(ROUND)
-        .peer(WITH_BREAKER, None, theirs(host, BoxCloneSyncService::new(with_breaker))?)
-        .peer(WITHOUT_BREAKER, None, theirs(host, BoxCloneSyncService::new(without_breaker))?))
-}
-
-/// The cost of exporting a stored policy's metrics.
+/// Measures the cost of exporting a policy's metrics.
 fn watched(host: &TokioHost) -> Outcome<Benchmark> {
-    let stored = || Policy::standard(&host.adapter, UnlessPermanent).into_dyn::<BoxError>();
-    let policy = stored();
+    let standard = || Policy::standard(&host.adapter, UnlessPermanent);
+    let policy = standard();
     let registry = Registry::new();
     registry.watch_policy("supplier", &policy)?;
 
-    let unwatched = ours(host, stored(), Registry::new())?;
+    let unwatched = ours(host, standard(), Registry::new())?;
     let benchmark = Benchmark::new(ours(host, policy, registry)?).round(ROUND);
     Ok(benchmark.peer("the same, not watched", None, unwatched))
 }
 
-fn ours<S>(host: &TokioHost, policy: Policy<S>, registry: Registry) -> Outcome<Side>
-where
-    S: Stage<u64, BoxError> + 'static,
-{
+fn ours(host: &TokioHost, policy: Policy<BoxError>, registry: Registry) -> Outcome<Side> {
     let cache = TtlCache::new(&host.adapter, CAPACITY)?;
     let replies = registry.counters("replies_total", "Replies.", ["method", "status"])?;
     let seconds = registry.histogram("seconds", "Latency.")?;
@@ -92,7 +68,7 @@ where
     }
 
     let shared = Arc::new((cache, policy, replies, seconds, registry));
-    Ok(in_tasks(host, move |requests| {
+    Ok(host.in_tasks(move |requests| {
         let shared = Arc::clone(&shared);
         async move {
             let (cache, policy, replies, seconds, _registry) = &*shared;
@@ -117,7 +93,7 @@ fn theirs(host: &TokioHost, service: impl SharedService) -> Outcome<Side> {
     }
 
     let shared = Arc::new((cache, PeerCounters::default(), peer_histogram()));
-    Ok(in_tasks(host, move |requests| {
+    Ok(host.in_tasks(move |requests| {
         let shared = Arc::clone(&shared);
         let mut service = service.clone();
         async move {
@@ -132,16 +108,4 @@ fn theirs(host: &TokioHost, service: impl SharedService) -> Outcome<Side> {
             Ok(())
         }
     }))
-}
-
-/// Divides the requests among the tasks. `serve` gets the numbers of one task's requests.
-fn in_tasks<F>(host: &TokioHost, serve: impl Fn(Range<u64>) -> F + 'static) -> Side
-where
-    F: Future<Output = Outcome> + Send + 'static,
-{
-    host.side(move |count| {
-        let share = |task| serve(count * task / TASKS..count * (task + 1) / TASKS);
-        let tasks = Vec::from_iter((0..TASKS).map(share));
-        async move { try_join_all(tasks.into_iter().map(tokio::spawn)).await?.into_iter().collect() }
-    })
 }

@@ -2,7 +2,7 @@
 
 use std::hint::black_box;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use mtaio::time::timeout;
 use mtaio_runtime::RuntimeExt;
@@ -11,10 +11,14 @@ use smol::Executor;
 use smol::future::yield_now;
 
 use crate::catalog::Catalog;
-use crate::harness::{Benchmark, Outcome, Side, Target, TokioHost};
+use crate::harness::{Benchmark, Target, TokioHost, smol_side};
 
 /// Longer than any round: this timer never fires.
 const LONG: Duration = Duration::from_secs(60);
+
+pub(super) fn list_hot_paths<'a>(catalog: &mut Catalog<'a>, host: &'a TokioHost) {
+    catalog.add("timeout that waits", || Ok(timeout_that_waits(host, Some(Target::Cpu(0.65)))));
+}
 
 pub(super) fn list<'a>(catalog: &mut Catalog<'a>, hosts: &'a [TokioHost; 2]) {
     for host in hosts {
@@ -22,7 +26,9 @@ pub(super) fn list<'a>(catalog: &mut Catalog<'a>, hosts: &'a [TokioHost; 2]) {
     }
     catalog.add("spawn and join, smol", || Ok(spawn_and_join_on_smol()));
     for host in hosts {
-        catalog.add(format!("timeout that waits, {}", host.name), || Ok(timeout_that_waits(host)));
+        catalog.add(format!("timeout that waits, {}", host.name), || {
+            Ok(timeout_that_waits(host, None))
+        });
     }
     for host in hosts {
         catalog.add(format!("one of 100,000 sleeping tasks, {}", host.name), || {
@@ -78,21 +84,8 @@ fn spawn_and_join_on_smol() -> Benchmark {
     Benchmark::new(ours).peer("Executor::spawn", target, theirs)
 }
 
-/// Times `body` in a task, like [`TokioHost::side`].
-fn smol_side<F>(executor: &Arc<Executor<'static>>, body: impl Fn(u64) -> F + 'static) -> Side
-where
-    F: Future<Output = Outcome> + Send + 'static,
-{
-    let executor = Arc::clone(executor);
-    Box::new(move |count| {
-        let start = Instant::now();
-        smol::block_on(executor.run(executor.spawn(body(count))))?;
-        Ok(start.elapsed().as_nanos() as f64)
-    })
-}
-
 /// Around a future that is pending once. tokio's own `yield_now` would add a system call.
-fn timeout_that_waits(host: &TokioHost) -> Benchmark {
+fn timeout_that_waits(host: &TokioHost, target: Option<Target>) -> Benchmark {
     let rt = host.adapter.clone();
     let ours = host.side(move |count| {
         let rt = rt.clone();
@@ -115,8 +108,7 @@ fn timeout_that_waits(host: &TokioHost) -> Benchmark {
         }
         Ok(())
     });
-    let benchmark =
-        Benchmark::new(ours).peer("tokio::time::timeout", Some(Target::Cpu(0.65)), theirs);
+    let benchmark = Benchmark::new(ours).peer("tokio::time::timeout", target, theirs);
     benchmark.peer("pingora-timeout", None, pingora)
 }
 

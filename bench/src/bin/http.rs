@@ -66,7 +66,7 @@ fn router_with_layers(rt: &Tokio) -> Outcome<Router> {
         .layer(LimitLayer::rate(rt, Rate::per_second(10_000_000)?, 1_000_000, client)?)
         .layer(ReceiveDeadline::new(rt, Duration::from_secs(5))?.trust_callers())
         .layer(RejectLayer::new())
-        .layer(Policy::builder(rt).concurrency_limit(&permits).build()?.layer());
+        .layer(Policy::builder(rt).concurrency_limit(&permits).build()?.layer_once());
     Ok(router().layer(layers))
 }
 
