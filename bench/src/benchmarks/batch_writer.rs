@@ -37,7 +37,7 @@ pub(super) fn list<'a>(catalog: &mut Catalog<'a>, one_thread: &'a TokioHost) {
             Ok(compare(one_thread, put, 1, Some(Target::Cpu(target))))
         });
         catalog.add(format!("batch writer, {method}, two threads"), move || {
-            Ok(compare(&TokioHost::two_threads()?, put, 2, None))
+            Ok(compare(&TokioHost::two_workers()?, put, 2, None))
         });
     }
 }
