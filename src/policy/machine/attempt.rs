@@ -15,7 +15,7 @@ use crate::policy::progress::Reports;
 /// The legs of the current attempt.
 pub(super) struct Legs<'a> {
     pub(super) first: Leg<'a>,
-    hedging: Option<Box<Hedging<'a>>>,
+    hedging: Option<Hedging<'a>>,
 }
 
 struct Hedging<'a> {
@@ -75,9 +75,9 @@ impl<'a> Legs<'a> {
     ) -> Polled<E> {
         let Self { first, hedging } = self;
         let policy = call.policy;
-        let Hedging { race, is_first_running, others } = &mut **hedging.get_or_insert_with(|| {
+        let Hedging { race, is_first_running, others } = hedging.get_or_insert_with(|| {
             let race = Race::new(hedge, attempt.is_alone());
-            Box::new(Hedging { race, is_first_running: true, others: Vec::new() })
+            Hedging { race, is_first_running: true, others: Vec::new() }
         });
 
         let log = Some(&policy.warning.policy);

@@ -76,7 +76,7 @@ async fn apply_never_changes_a_shared_breaker<R: Runtime>(rt: R) {
         beside.run(async |_| Err::<(), _>(())).await.unwrap_err();
         assert_eq!(shared.state(), state);
     }
-    assert_eq!(beside.breaker_stats().unwrap().failures, 3);
+    assert_eq!(beside.breaker_stats().unwrap().opened, 1);
 }
 
 async fn max_silence_never_changes_a_shared_breaker<R: Runtime>(rt: R) {

@@ -1,5 +1,7 @@
 //! The behaviour of policies on every runtime.
 
+use std::assert_matches;
+
 use mtaio::limit::{AcquireError, ConcurrencyLimiter, Outcome, Rate, RateLimiter};
 use mtaio::policy::{
     Attempt, BreakerState, CircuitBreaker, GaveUp, Hedge, Limit, Policy, PolicyError, Retry,
@@ -254,7 +256,7 @@ async fn a_deadline_outside_a_permit_includes_the_wait<R: Runtime>(rt: R) {
         .unwrap();
     let held = permits.try_acquire().unwrap();
     let late = policy.run(async |_| Ok::<_, String>(1)).await.unwrap_err();
-    assert_eq!(late.elapsed().map(|elapsed| elapsed.limit()), Some(ms(10)));
+    assert_matches!(late, PolicyError::Limited(AcquireError::Elapsed(it)) if it.limit() == ms(10));
     drop(held);
     let slow = policy.run(async |_| std::future::pending::<Result<u8, String>>().await).await;
     assert_eq!(slow.unwrap_err().elapsed().map(|elapsed| elapsed.limit()), Some(ms(5)));

@@ -31,7 +31,7 @@ fn strict<R: Runtime>(rt: &R) -> CircuitBreaker {
 const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
-fn a_deadline_that_passes_in_a_queue_opens_no_breaker() {
+fn a_limiter_that_has_no_turn_before_the_deadline_opens_no_breaker() {
     Sim::run(0, |rt| async move {
         let rate = one_per(&rt, 20 * SECOND);
         let settings = PolicySettings { deadline: Some(10 * SECOND), ..Default::default() };
@@ -43,13 +43,13 @@ fn a_deadline_that_passes_in_a_queue_opens_no_breaker() {
             match policy.run_once(async move |_| Ok::<_, String>(calls.up())).await {
                 Ok(_) => {}
                 Err(error) => {
-                    assert!(error.is_refused() && error.elapsed().is_some(), "{error}");
+                    assert!(error.is_refused(), "{error}");
                     late += 1;
                     rt.sleep(SECOND).await;
                 }
             }
         }
-        assert!(late > 0, "some calls should time out in the limiter");
+        assert!(late > 0, "the limiter should reject some calls");
         let stats = policy.breaker_stats().unwrap();
         assert_eq!((stats.state, stats.failures), (BreakerState::Closed, 0));
         assert_eq!(stats.calls, u64::from(count.get()), "only calls to the service should count");

@@ -53,8 +53,10 @@ fn a_deadline_says_whether_the_call_was_still_waiting_for_a_limiter() {
         let policy = policy.build().unwrap();
         let message = async || policy.run(|_| hang()).await.unwrap_err().to_string();
 
-        assert_eq!(message().await, "not done within 1s");
+        assert_eq!(message().await, "not done by the deadline, after 1s");
         let _permit = limiter.try_acquire().unwrap();
-        assert_eq!(message().await, "not done within 1s, while waiting for a limiter");
+        let queued =
+            "the limiter can't admit the call in time for the inherited deadline, after 1s";
+        assert_eq!(message().await, queued);
     });
 }

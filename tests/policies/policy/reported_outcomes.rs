@@ -133,14 +133,20 @@ fn a_wait_for_an_inner_limiter_is_not_feedback() {
             assert!(policy.run(async |_| Ok::<_, ()>(())).await.is_ok());
             assert_eq!(told.take(), [Completed(outcome)]);
         }
-        // A deadline that passes in the queue refunds the admission.
-        let policy = Policy::builder(&rt)
-            .deadline(ms(5))
-            .concurrency_limit(&told)
-            .rate_limit(&Endless(rate));
+        // A rejection by the inner limiter refunds the admission.
+        let impatient = rate.clone().max_wait(ms(5)).unwrap();
+        let policy = Policy::builder(&rt).concurrency_limit(&told).rate_limit(&impatient);
         let policy = policy.build().unwrap();
         assert!(policy.run(async |_| Ok::<_, ()>(())).await.unwrap_err().is_refused());
         assert_eq!(told.take(), [Refunded(1)]);
+
+        // A limiter that ignores the deadline is cut off by it.
+        let policy = Policy::builder(&rt).deadline(ms(5)).concurrency_limit(&told);
+        let policy = policy.rate_limit(&Endless(rate)).build().unwrap();
+        let late = policy.run(async |_| Ok::<_, String>(())).await.unwrap_err();
+        let message = "not done by the deadline, after 5ms, while waiting for a limiter";
+        assert_eq!((late.is_refused(), late.to_string().as_str()), (true, message));
+        assert_eq!(told.take(), [Dropped]);
     });
 }
 

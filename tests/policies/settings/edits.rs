@@ -139,7 +139,7 @@ async fn a_conflict_with_code_rejects_the_edit_until_it_is_resolved<R: Runtime>(
     };
 
     let error = reload(json!({ "retry": false, "deadline": "15s" })).unwrap_err().to_string();
-    assert!(error.contains("20s, expected no more than each `deadline`"), "{error}");
+    assert!(error.contains("20s, expected no more than the `deadline`"), "{error}");
     assert_eq!(hang(&rt, &policy).await, (2, 30));
 
     // The rejected edit of `retry` is applied now.

@@ -204,11 +204,11 @@ fn a_refusal_names_the_path_the_value_and_the_valid_ones() {
         ),
         (
             r#"{ "deadline": "1s", "timeout": "2s" }"#,
-            "invalid `timeout`: 2s, expected no more than each `deadline`",
+            "invalid `timeout`: 2s, expected no more than the `deadline`",
         ),
         (
             r#"{ "timeout": "1s", "hedge": { "after": "1s" } }"#,
-            "invalid `hedge`: 1s, expected less than each `timeout` inside of it",
+            "invalid `hedge`: 1s, expected less than the `timeout` inside it",
         ),
     ] {
         let refused = read(file).unwrap_err();

@@ -136,7 +136,7 @@ fn an_idle_timeout_yields_one_error_and_ends_the_stream() {
             let is_idle = matches!(event, PolicyEvent::TimedOut { limit, .. } if *limit == ms(50));
             count.fetch_add(is_idle.into(), Ordering::SeqCst);
         });
-        let policy = policy.idle_timeout(ms(50)).concurrency_limit(&permits).idle_timeout(ms(70));
+        let policy = policy.idle_timeout(ms(50)).concurrency_limit(&permits);
         let policy = policy.build().unwrap();
         let mut reply = server.call(&policy, &[&[Item(1), Wait(51), Item(2)]]).await.unwrap();
         let began = rt.now();

@@ -8,9 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::stream::{self, BoxStream, StreamExt, TryStreamExt};
-use mtaio::policy::{
-    Endpoints, EndpointsBuilder, Hedge, Policy, PolicyStream, Retry, UnlessPermanent,
-};
+use mtaio::policy::{Endpoints, EndpointsBuilder, Hedge, Policy, Retry, UnlessPermanent};
 use mtaio::time::timeout;
 use mtaio::{GiveUp, Instant, Runtime, RuntimeExt, Task};
 use mtaio_sim::{Explore, Sim};
@@ -40,9 +38,6 @@ enum Reply {
 
 /// Chooses the reply, given the endpoint and the time.
 type Plan = Arc<dyn Fn(usize, u64) -> Reply + Send + Sync>;
-
-/// Its item is the endpoint.
-type Stream = PolicyStream<'static, usize, anyhow::Error>;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Call {
