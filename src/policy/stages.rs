@@ -1,4 +1,4 @@
-//! What a policy consists of, and how new settings replace some of its stages.
+//! The stages of a policy, and their hot reload.
 
 use std::mem;
 use std::panic::{RefUnwindSafe, UnwindSafe};
@@ -77,7 +77,7 @@ impl Stages {
     }
 }
 
-/// What a policy needs to turn settings into stages.
+/// Turns settings into stages.
 pub(super) struct Reload {
     /// The stages that were added beside the settings, which must leave them off.
     fixed: Stages,

@@ -67,7 +67,7 @@ pub(super) trait DynLimiter: Send + Sync {
 
     fn admit(&self, weight: u32) -> Wait<'_>;
 
-    /// Waits for a permit that can outlast its attempt. Returns `None` if holding one has no effect.
+    /// Waits for a permit that can outlive its attempt. Returns `None` if holding one has no effect.
     /// The permit keeps `counted` for as long as its stream is open.
     fn admit_stream<'a>(
         &self,
@@ -130,7 +130,7 @@ impl<P: Metered + Clone> DynMetered for P {
     }
 }
 
-/// What a call holds while it is inside one stage.
+/// The permit that a call holds while it is inside one stage.
 pub(super) enum Permit<'a> {
     Concurrency(PermitOf<'a, ConcurrencyLimiter>),
     Rate(PermitOf<'a, RateLimiter>),
@@ -203,7 +203,7 @@ impl<P: Limiter> DynPermit for PermitOf<'_, P> {
     }
 }
 
-/// A permit that outlasts its attempt, if that succeeds.
+/// A permit that outlives its attempt, if that succeeds.
 struct StreamPermit<'a> {
     open: OpenStream,
     handover: &'a Handover,

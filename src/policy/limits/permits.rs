@@ -14,7 +14,7 @@ use crate::policy::error::PolicyError;
 use crate::policy::holds::Handover;
 use crate::policy::progress::{Progress, Reports};
 
-/// What a call asks of its limiters.
+/// The parts of a call that its limiters need.
 pub(in crate::policy) struct Admission<'a, E> {
     pub(in crate::policy) limits: &'a Limits<E>,
     pub(in crate::policy) cost: Option<&'a CallCost>,
@@ -32,7 +32,7 @@ pub(in crate::policy) struct Permits<'a> {
 
 struct Held<'a> {
     permit: Permit<'a>,
-    /// What the stages inside this limiter have done.
+    /// The progress of the stages inside this limiter.
     progress: Progress,
 }
 

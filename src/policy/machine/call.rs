@@ -1,4 +1,4 @@
-//! What all stages of one call can see.
+//! The context that all stages of one call share.
 
 use std::future::{Future, Pending, pending};
 use std::pin::Pin;

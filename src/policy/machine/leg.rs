@@ -20,7 +20,7 @@ pub(super) struct Leg<'a> {
     admitted: Option<Admitted<'a>>,
     /// When the function first waited, if it has a timeout.
     began: Instant,
-    /// What the function has done since then.
+    /// The function's progress since then.
     progress: Progress,
     timer: Option<Timer<'a>>,
 }

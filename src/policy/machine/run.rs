@@ -197,7 +197,7 @@ struct Machine<'a, E> {
     /// The call's stages, if new settings had replaced the policy's first ones when it began.
     changed: Option<Arc<Stages>>,
     phase: Phase,
-    /// Whether the listeners have been told of the only attempt. A retry reports its own.
+    /// Whether the listeners have been notified of the only attempt. A retry reports its own.
     is_reported: bool,
     /// Makes a loop of calls that never wait yield to other tasks.
     coop: Coop,
@@ -287,7 +287,7 @@ impl<E> Drop for CancelOnPanic<'_, '_, E> {
     }
 }
 
-/// Begins a call, and returns whether it has told the listeners.
+/// Begins a call, and returns whether it has notified the listeners.
 #[inline]
 fn begin<E>(policy: &Shared<E>, stages: &Stages, context: &CallContext<'_>) -> bool {
     if let (Some(handover), Some(timeout)) = (context.handover, &policy.idle_timeout) {
