@@ -4,7 +4,7 @@ use mtaio::policy::Policy;
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;
 
-async fn price(policy: &Policy) -> Result<u32, BoxError> {
+async fn price(policy: &Policy<BoxError>) -> Result<u32, BoxError> {
     Ok(policy.run(async |_| Ok::<u32, BoxError>(4)).await?)
 }
 
