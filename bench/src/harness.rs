@@ -6,10 +6,9 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use futures::future::try_join_all;
 use mtaio_tokio::Tokio;
-use smol::Executor;
 use tokio::runtime::Builder;
+use tokio::task::JoinSet;
 
 pub(crate) use crate::Outcome;
 use crate::measure::{Number, cpu_nanos, median};
@@ -207,7 +206,7 @@ pub(crate) struct Hosts {
 impl Hosts {
     pub(crate) fn new() -> Outcome<Self> {
         let flavors = [
-            TokioHost::new("current_thread", Builder::new_current_thread())?,
+            TokioHost::current_thread()?,
             TokioHost::new("multi_thread", Builder::new_multi_thread())?,
         ];
         Ok(Self { flavors, one_worker: TokioHost::with_workers("one worker", 1)? })
@@ -223,6 +222,10 @@ pub(crate) struct TokioHost {
 }
 
 impl TokioHost {
+    pub(crate) fn current_thread() -> Outcome<Self> {
+        Self::new("current_thread", Builder::new_current_thread())
+    }
+
     /// Creates a runtime with two workers, however many cores there are.
     pub(crate) fn two_workers() -> Outcome<Self> {
         Self::with_workers("two workers", 2)
@@ -265,23 +268,7 @@ impl TokioHost {
         self.side(move |count| {
             let share = |task| body(count * task / TASKS..count * (task + 1) / TASKS);
             let tasks = Vec::from_iter((0..TASKS).map(share));
-            async move { try_join_all(tasks.into_iter().map(tokio::spawn)).await?.into_iter().collect() }
+            async move { JoinSet::from_iter(tasks).join_all().await.into_iter().collect() }
         })
     }
-}
-
-/// Times `body` in a task, like [`TokioHost::side`].
-pub(crate) fn smol_side<F>(
-    executor: &Arc<Executor<'static>>,
-    body: impl Fn(u64) -> F + 'static,
-) -> Side
-where
-    F: Future<Output = Outcome> + Send + 'static,
-{
-    let executor = Arc::clone(executor);
-    Box::new(move |count| {
-        let start = Instant::now();
-        smol::block_on(executor.run(executor.spawn(body(count))))?;
-        Ok(start.elapsed().as_nanos() as f64)
-    })
 }

@@ -29,7 +29,7 @@ const ROUNDS: usize = 15;
 
 fn main() -> Outcome {
     let filter = std::env::args().nth(1).unwrap_or_default();
-    let [host, _] = TokioHost::both()?;
+    let host = TokioHost::current_thread()?;
     let mut catalog = Catalog::default();
     for list in [tasks::list, limits::list, batches::list, debouncer::list] {
         list(&mut catalog, &host);
