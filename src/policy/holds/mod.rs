@@ -1,4 +1,4 @@
-//! What a call holds while it goes on as a stream.
+//! The permits and guards that a call keeps while its stream is open.
 //!
 //! When an attempt has its first item, the stages leave their permits and guards in a [`Handover`].
 //! The stream takes them as its [`Holds`], and releases them at its end.

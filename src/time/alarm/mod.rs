@@ -52,7 +52,7 @@ pub(super) struct Registration {
     key: usize,
 }
 
-/// What a registered timeout has to do when it is polled.
+/// The next step of a registered timeout when it is polled.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Status {
     /// Nothing: it will be woken when it is due.
