@@ -8,6 +8,7 @@
 mod benchmarks;
 mod catalog;
 mod harness;
+mod smol_host;
 mod traces;
 
 use std::path::PathBuf;

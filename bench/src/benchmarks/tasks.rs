@@ -11,7 +11,8 @@ use smol::Executor;
 use smol::future::yield_now;
 
 use crate::catalog::Catalog;
-use crate::harness::{Benchmark, Target, TokioHost, smol_side};
+use crate::harness::{Benchmark, Target, TokioHost};
+use crate::smol_host::smol_side;
 
 /// Longer than any round: this timer never fires.
 const LONG: Duration = Duration::from_secs(60);
