@@ -1,5 +1,6 @@
+use std::mem;
 use std::pin::pin;
-use std::sync::{Arc, Mutex, Weak};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::select;
@@ -29,8 +30,8 @@ pub(super) struct SharedBudget {
 /// shrinks and grows with that resource's period.
 struct Reserved {
     until: Instant,
-    /// Identifies the last call's resource.
-    resource: Weak<Core<TokenBucket>>,
+    /// The last call's resource. This handle keeps it [in use](super::in_use), so that the reserved time follows its rate.
+    resource: Option<Arc<Core<TokenBucket>>>,
     /// That resource's time per call.
     period: Duration,
 }
@@ -38,8 +39,7 @@ struct Reserved {
 impl SharedBudget {
     pub(super) fn new(rt: &DynRuntime) -> Self {
         let turn = ConcurrencyLimiter::with_heaviest(rt, 1, 1).admit_late_calls();
-        let reserved =
-            Reserved { until: Instant::ZERO, resource: Weak::new(), period: Duration::ZERO };
+        let reserved = Reserved { until: Instant::ZERO, resource: None, period: Duration::ZERO };
         Self { turn, reserved: Mutex::new(reserved), rate_changes: Signal::new() }
     }
 
@@ -84,8 +84,8 @@ impl SharedBudget {
     /// Applies the new rates of the `changed` resources to the reserved time and to the first waiter.
     pub(super) fn follow(&self, changed: &[RateLimiter], now: Instant) {
         let mut reserved = lock(&self.reserved);
-        let last = reserved.resource.as_ptr();
-        if let Some(resource) = changed.iter().find(|one| Arc::as_ptr(&one.core) == last) {
+        let last = reserved.resource.as_ref().map(Arc::as_ptr);
+        if let Some(resource) = changed.iter().find(|one| Some(Arc::as_ptr(&one.core)) == last) {
             let (period, burst) = period_and_burst(resource);
             let left = (reserved.until - now).as_nanos().saturating_mul(period.as_nanos());
             let left = u64::try_from(left / reserved.period.as_nanos().max(1)).unwrap_or(u64::MAX);
@@ -123,7 +123,11 @@ impl SharedBudget {
         // Compensate for late timers, so that they don't waste any of the budget.
         let grace = if has_waited { GRACE } else { Duration::ZERO };
         let until = reserved.until.max(now - grace) + period;
-        *reserved = Reserved { until, resource: Arc::downgrade(&resource.core), period };
+        let resource = Some(Arc::clone(&resource.core));
+        let before = mem::replace(&mut *reserved, Reserved { until, resource, period });
+        // A resource owns a runtime, whose destructor is user code.
+        drop(reserved);
+        drop(before);
         Ok(())
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use mtaio::TtlCache;
 use mtaio::cache::{CacheNode, MemoryNode};
 use mtaio::keyed::PerKey;
-use mtaio::limit::{ConcurrencyLimiter, KeyedRateLimiter, Rate, RateLimiter};
+use mtaio::limit::{AdaptiveRateLimiter, ConcurrencyLimiter, KeyedRateLimiter, Rate, RateLimiter};
 use mtaio_runtime::RuntimeExt;
 
 use super::{ITEM, Item, waiting};
@@ -42,6 +42,17 @@ pub(super) fn parts() -> Vec<Part> {
                 .collect();
             for waiter in waiters {
                 waiter.await??;
+            }
+            Ok(limiter)
+        }),
+        Part::new("adaptive rate: one budget", 100, |rt, n| async move {
+            let limiter = AdaptiveRateLimiter::<usize>::new(&rt).max_resources(n)?.one_budget();
+            // Each report halves or restores the rates of all resources.
+            for id in 0..n {
+                limiter.adjust_rate(&id, if id % 2 == 0 { 0.85 } else { 0.6 })?;
+            }
+            for id in 0..n {
+                limiter.remove(&id);
             }
             Ok(limiter)
         }),

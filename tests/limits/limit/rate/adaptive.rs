@@ -9,7 +9,7 @@ use mtaio::limit::{AdaptiveRateLimiter, AdaptiveRateSettings, Rate, RateRule};
 use mtaio::time::{Deadline, timeout};
 use mtaio::{Retryable, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
-use mtaio_test::{WORKER, done_or_dropped, on_every_runtime, survives, watched};
+use mtaio_test::{Rng, WORKER, done_or_dropped, first_seeds, on_every_runtime, survives, watched};
 
 use crate::limit::rate::{at, ms, per_second};
 
@@ -124,6 +124,45 @@ fn with_one_budget_a_load_applies_to_current_and_future_resources() {
         assert!(matches!(waits.await, Ok(Ok(()))));
         assert_eq!(rt.now(), at(15));
     });
+}
+
+/// Holding a resource's limiter makes it follow each load immediately, so that is the model.
+#[test]
+fn with_one_budget_an_idle_resource_behaves_like_one_that_is_held() {
+    const IDS: [&str; 4] = ["a", "b", "c", "d"];
+
+    for seed in first_seeds(100) {
+        Sim::run(seed, |rt| async move {
+            let mut rng = Rng::new(seed);
+            let [lazy, model] = [(); 2].map(|()| adaptive(&rt).burst(3).unwrap().one_budget());
+            let mut held = Vec::new();
+
+            for step in 0..300 {
+                let id = IDS[rng.below(4) as usize];
+                let load = [0.2, 0.6, 0.85, 0.95][rng.below(4) as usize];
+                let operation = rng.below(20);
+                let burst = 1 + rng.below(3) as u32;
+
+                let [found, expected] = [&lazy, &model].map(|limiter| match operation {
+                    0..8 => format!("{:?}", limiter.adjust_rate(id, load)),
+                    8..11 => format!("{:?}", limiter.try_acquire(id)),
+                    11..15 => format!("{:?}", limiter.resource(id).try_acquire()),
+                    15..18 => format!("{:?}", (limiter.resource(id).stats(), limiter.stats())),
+                    18 => format!("{:?}", (limiter.remove(id), limiter.resource(id).stats())),
+                    _ => {
+                        let initial = per_second(100);
+                        let settings =
+                            AdaptiveRateSettings { initial, burst, ..Default::default() };
+                        format!("{:?}", (limiter.apply(&settings), limiter.resource(id).stats()))
+                    }
+                });
+                assert_eq!(found, expected, "seed {seed}, step {step}, operation {operation}");
+
+                held.push(model.resource(id));
+                rt.sleep(ms(rng.below(8))).await;
+            }
+        });
+    }
 }
 
 #[test]
