@@ -237,6 +237,30 @@ fn a_restart_counts_toward_the_limit_up_to_the_end_of_its_window() {
 }
 
 #[test]
+fn the_failures_of_forgotten_tasks_stay_counted_under_their_name() {
+    Sim::run(0, |rt| async move {
+        let tasks = Supervisor::new(&rt, &CancellationToken::new()).restart(QUICK).unwrap();
+        tasks.spawn("import", std::future::pending);
+        for number in 0..600 {
+            // The metrics don't distinguish a literal from a `String`.
+            let name = ["import", "export"].get(number % 3).map(ToString::to_string);
+            let name = name.unwrap_or_else(|| format!("export {number}"));
+            let mut results = [Err("no connection"), Ok(())].into_iter();
+            tasks.try_spawn_until_ok(name, move || ready(results.next().unwrap()));
+            rt.sleep(ms(5)).await;
+        }
+
+        let stats = tasks.stats().tasks;
+        let errors = |name: &str| -> u64 {
+            stats.iter().filter(|task| task.name.to_string() == name).map(|task| task.errors).sum()
+        };
+        assert_eq!(stats.len(), 101);
+        assert_eq!([errors("import"), errors("export"), errors("export 599")], [200, 200, 1]);
+        assert_eq!(stats[0].errors, 167, "the oldest task of a name should inherit its counts");
+    });
+}
+
+#[test]
 fn a_task_that_is_done_after_a_failure_is_not_down() {
     Sim::run(0, async |rt| {
         let registry = Registry::new();

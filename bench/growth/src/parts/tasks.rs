@@ -84,6 +84,17 @@ pub(super) fn parts() -> Vec<Part> {
             tasks.shutdown(SECOND).await?;
             Ok(())
         }),
+        Part::new("supervisor: tasks that fail once", 200, |rt, n| async move {
+            let tasks = Supervisor::new(&rt, &CancellationToken::new());
+            for at in 0..n {
+                let mut failure = Some("no connection");
+                let task = move || std::future::ready(failure.take().map_or(Ok(()), Err));
+                tasks.try_spawn_until_ok(format!("task {at}"), task);
+            }
+            rt.sleep(60 * SECOND).await;
+            tasks.shutdown(SECOND).await?;
+            Ok(tasks)
+        }),
         Part::new("batcher: callers", 1_000, |rt, n| async move {
             let same = async |items: Vec<usize>| {
                 items.into_iter().map(Ok::<_, Infallible>).collect::<Vec<_>>()
