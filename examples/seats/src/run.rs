@@ -42,7 +42,7 @@ pub async fn run(rt: &impl Network, signal: impl Future) -> Result<(), Box<dyn E
         }
 
         if args.serve.is_some() {
-            // A second signal ends the process at any time.
+            // If the shutdown hangs, another Ctrl-C ends the process.
             stop.run_until_cancelled(signal).await;
             stop.cancel(); // `/ready` returns 503 from now on.
             rt.sleep(args.pause).await;

@@ -18,13 +18,28 @@ const NEXT: &str = "the next future has ended";
 const DELIVERY: Duration = Duration::from_millis(200);
 const BOTH: &str = "both futures have ended";
 
-fn terminate() {
+/// Longer than the time in which Ctrl-C counts as a duplicate.
+const LATER: Duration = Duration::from_millis(1_200);
+const SURVIVED: &str = "the process is still running";
+
+fn send(signal: &str) {
     let own = process::id().to_string();
-    let sent = Command::new("kill").args(["-TERM", &own]).status();
+    let sent = Command::new("kill").args([signal, &own]).status();
     assert!(sent.expect("`kill` should run").success());
 }
 
-/// One signal completes all futures, even after one was dropped. The next one ends the process, although
+fn terminate() {
+    send("-TERM");
+}
+
+fn press_ctrl_c_until_the_process_ends() -> ! {
+    loop {
+        send("-INT");
+        thread::park_timeout(DELIVERY);
+    }
+}
+
+/// One signal completes all futures, even after one was dropped. Ctrl-C then ends the process, although
 /// its only runtime thread is blocked.
 fn signals_end_the_futures_and_then_the_process<F: Future<Output = ()>>(
     test: &'static str,
@@ -43,8 +58,7 @@ fn signals_end_the_futures_and_then_the_process<F: Future<Output = ()>>(
         block_on(one);
         block_on(other);
         println!("{BOTH}");
-        terminate();
-        thread::park_timeout(LONG);
+        press_ctrl_c_until_the_process_ends()
     });
 }
 
@@ -70,9 +84,9 @@ fn run_copy(test: &str, form: &str) -> (String, Option<i32>) {
 }
 
 #[test]
-fn a_signal_that_finds_no_future_completes_the_next_and_a_second_one_exits() {
+fn a_signal_that_finds_no_future_completes_the_next_and_ctrl_c_then_exits() {
     const TEST: &str =
-        "runtime::signals::a_signal_that_finds_no_future_completes_the_next_and_a_second_one_exits";
+        "runtime::signals::a_signal_that_finds_no_future_completes_the_next_and_ctrl_c_then_exits";
     match env::var(IS_COPY).as_deref() {
         Ok("tokio") => return watched(TEST, || signal_between_futures(shutdown_signal)),
         Ok(_) => return watched(TEST, || signal_between_futures(mtaio_smol::shutdown_signal)),
@@ -93,8 +107,58 @@ fn signal_between_futures<F: Future<Output = ()>>(signal: impl Fn() -> io::Resul
 
     block_on(signal());
     println!("{NEXT}");
+    press_ctrl_c_until_the_process_ends()
+}
+
+#[test]
+fn a_repeated_sigterm_never_ends_the_process() {
+    const TEST: &str = "runtime::signals::a_repeated_sigterm_never_ends_the_process";
+    match env::var(IS_COPY).as_deref() {
+        Ok("tokio") => return watched(TEST, || repeat_sigterm(shutdown_signal)),
+        Ok(_) => return watched(TEST, || repeat_sigterm(mtaio_smol::shutdown_signal)),
+        Err(_) => {}
+    }
+
+    for runtime in ["tokio", "smol"] {
+        let (text, code) = run_copy(TEST, runtime);
+        assert!(text.contains(SURVIVED) && code == Some(0), "{runtime}: {code:?}, {text}");
+    }
+}
+
+fn repeat_sigterm<F: Future<Output = ()>>(signal: impl Fn() -> io::Result<F>) {
+    let first = signal().expect("the signal handler should install");
     terminate();
-    thread::park_timeout(LONG);
+    block_on(first);
+
+    for delay in [LATER, DELIVERY] {
+        terminate();
+        thread::park_timeout(delay);
+    }
+    println!("{SURVIVED}");
+}
+
+#[test]
+#[allow(clippy::disallowed_methods, reason = "signals arrive in real time")]
+fn ctrl_c_ends_the_process_no_sooner_than_a_second_after_the_first_signal() {
+    const TEST: &str =
+        "runtime::signals::ctrl_c_ends_the_process_no_sooner_than_a_second_after_the_first_signal";
+    if let Ok(runtime) = env::var(IS_COPY) {
+        return watched(TEST, move || {
+            let installed = match runtime.as_str() {
+                "tokio" => shutdown_signal().map(drop),
+                _ => mtaio_smol::shutdown_signal().map(drop),
+            };
+            installed.expect("the signal handler should install");
+            press_ctrl_c_until_the_process_ends()
+        });
+    }
+
+    for runtime in ["tokio", "smol"] {
+        let start = std::time::Instant::now();
+        let (text, code) = run_copy(TEST, runtime);
+        assert_eq!(code, Some(1), "{runtime}: {text}");
+        assert!(start.elapsed() >= ms(1_000), "{runtime}: duplicates should be ignored");
+    }
 }
 
 #[test]
