@@ -14,8 +14,9 @@ async fn save(id: u64, text: String) -> anyhow::Result<()> {
 }
 
 fn start_autosave(rt: Tokio) -> anyhow::Result<Debouncer<u64, String>> {
-    let autosave = Debouncer::builder(&rt, Duration::from_secs(2))
-        .max_delay(Duration::from_secs(10)) // For people who never pause.
+    let quiet = Duration::from_secs(2);
+    let max_delay = Duration::from_secs(10); // For people who never pause.
+    let autosave = Debouncer::builder(&rt, quiet, max_delay)
         .concurrency(8) // Limits slow calls, but not the rate of quick failures.
         .on_error(|id, error| {
             eprintln!("document {id} was not saved: {}", mtaio::with_causes(error));

@@ -11,7 +11,7 @@ use mtaio_tokio::Tokio;
 const SECOND: Duration = Duration::from_secs(1);
 
 fn start_autosave(rt: Tokio) -> anyhow::Result<Debouncer<u64, String>> {
-    let autosave = Debouncer::builder(&rt, 2 * SECOND);
+    let autosave = Debouncer::builder(&rt, 2 * SECOND, 10 * SECOND);
     Ok(autosave.build(async move |(id, text)| timeout(&rt, 3 * SECOND, save(id, text)).await?)?)
 }
 

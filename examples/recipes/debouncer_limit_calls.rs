@@ -17,9 +17,10 @@ fn start_sync(rt: &Tokio) -> anyhow::Result<Debouncer<u64, String>> {
     let send = async move |(id, record): (u64, String)| {
         policy.run(|_attempt| sync(id, &record)).await.flatten_err()
     };
+    let quiet = Duration::from_secs(2);
     // Use `concurrency` rather than a limiter inside your function. A call's value can become
     // outdated while the call waits for a limiter.
-    Ok(Debouncer::builder(rt, Duration::from_secs(2)).concurrency(8).build(send)?)
+    Ok(Debouncer::builder(rt, quiet, 5 * quiet).concurrency(8).build(send)?)
 }
 
 #[tokio::main]

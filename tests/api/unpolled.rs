@@ -153,7 +153,7 @@ async fn policies(rt: DynRuntime) {
     let debouncer = async || {
         let own = rt.clone();
         let save = move |_: (u32, u32)| work(&own).map(|_| ok(()));
-        Debouncer::builder(rt, 100 * LONG).concurrency(1).build(save).unwrap()
+        Debouncer::builder(rt, 100 * LONG, None).concurrency(1).build(save).unwrap()
     };
 
     Sweep::new(rt, LONG)

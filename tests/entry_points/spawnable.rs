@@ -166,7 +166,8 @@ async fn batchers_and_debouncers<R: Runtime>(rt: R) {
         batcher.shutdown().await;
 
         let save = async move |(name, _): (String, u32)| database.read(&name).await.map(drop);
-        let debouncer = Debouncer::builder(&rt, LONG * 100).concurrency(1).build(save).unwrap();
+        let debouncer =
+            Debouncer::builder(&rt, LONG * 100, None).concurrency(1).build(save).unwrap();
         debouncer.put("ada".to_owned(), 1).unwrap();
         assert!(debouncer.flush_key("ada", LONG).await);
         debouncer.put("bob".to_owned(), 2).unwrap();

@@ -203,7 +203,7 @@ fn a_debouncers_call_ages_also_after_it_was_logged_as_hung() {
                 anyhow::Ok(())
             }
         };
-        let autosave = Debouncer::builder(&rt, SECOND).build(save).unwrap();
+        let autosave = Debouncer::builder(&rt, SECOND, None).build(save).unwrap();
         let age = || read(autosave.stats(), "mtaio_debouncer_oldest_call_seconds");
 
         autosave.put(1, 10 * MINUTE).unwrap();

@@ -26,7 +26,7 @@ async fn save(pair: (u64, u64)) -> Result<(), Infallible> {
 fn puts(host: &TokioHost, keys: u64) -> Benchmark {
     let rt = host.adapter.clone();
     let ours = host.side(move |count| {
-        let debouncer = Debouncer::builder(&rt, QUIET).build(save);
+        let debouncer = Debouncer::builder(&rt, QUIET, None).build(save);
         async move {
             let debouncer = debouncer?;
             for _ in 0..count / PUTS_PER_KEY / keys {

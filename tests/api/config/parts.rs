@@ -54,10 +54,16 @@ pub(crate) fn refuse(rt: &Sim, table: &mut Table) {
 
 fn debouncers(rt: &Sim, table: &mut Table) {
     let save = async |_: (u32, u32)| Ok::<_, String>(());
-    let builder = || Debouncer::builder(rt, Duration::from_secs(1));
-    table.period("keyed::Debouncer::builder", "quiet", |d| Debouncer::builder(rt, d).build(save));
-    table.period("keyed::DebouncerBuilder::max_delay", "max_delay", |d| {
-        builder().max_delay(d).build(save)
+    let builder = || Debouncer::builder(rt, Duration::from_secs(1), None);
+    table.period("keyed::Debouncer::builder", "quiet", |d| {
+        Debouncer::builder(rt, d, None).build(save)
+    });
+    table.period("keyed::Debouncer::builder", "max_delay", |d| {
+        Debouncer::builder(rt, Duration::from_secs(1), d).build(save)
+    });
+    let too_short = [Duration::from_millis(999)];
+    table.each("keyed::Debouncer::builder", "max_delay", too_short, "at least `quiet`", |d| {
+        Debouncer::builder(rt, Duration::from_secs(1), d).build(save)
     });
     for of in ["keyed::DebouncerBuilder::max_keys", "keyed::DebouncerBuilder::build"] {
         table.each(of, "max_keys", [0_usize], SOME, |n| builder().max_keys(n).build(save));

@@ -155,7 +155,7 @@ async fn keyed_batcher(rt: Tokio) {
 }
 
 async fn debouncer(rt: Tokio) {
-    let debouncer = Debouncer::builder(&rt, MINUTE).build(|_: (u32, u32)| call()).unwrap();
+    let debouncer = Debouncer::builder(&rt, MINUTE, None).build(|_: (u32, u32)| call()).unwrap();
     debouncer.put(1, 1).unwrap();
     assert!(debouncer.shutdown(MINUTE).await.is_empty());
 }

@@ -19,7 +19,7 @@ fn debouncer(rt: &impl Runtime) -> Debouncer<&'static str, u32> {
         anyhow::ensure!(key != "failing", "the disk is full");
         anyhow::Ok(())
     };
-    Debouncer::builder(rt, MINUTE).build(save).unwrap()
+    Debouncer::builder(rt, MINUTE, None).build(save).unwrap()
 }
 
 fn ages(lines: &[String]) -> Vec<&str> {

@@ -249,7 +249,7 @@ fn a_debouncer_logs_its_name() {
             "invalid" => anyhow::bail!(GiveUp::new("too long")),
             _ => Err::<(), _>(anyhow::anyhow!("the disk is full")),
         };
-        let drafts = Debouncer::builder(&rt, SECOND).name("drafts").build(save).unwrap();
+        let drafts = Debouncer::builder(&rt, SECOND, None).name("drafts").build(save).unwrap();
         for key in ["hung", "invalid", "failing"] {
             drafts.put(key, 0).unwrap();
         }

@@ -20,7 +20,7 @@ fn exit_with_items(case: &str) {
         writer.try_put(SECRET).unwrap();
 
         let save = async |_: (&'static str, &'static str)| anyhow::Ok(());
-        let debouncer = Debouncer::builder(&rt, LONG).name(SECRET).build(save).unwrap();
+        let debouncer = Debouncer::builder(&rt, LONG, None).name(SECRET).build(save).unwrap();
         debouncer.put(SECRET, SECRET).unwrap();
 
         if case == "shutdown" {

@@ -124,7 +124,7 @@ pub(super) fn batcher(service: &Service, fault: Fault) -> Result<()> {
 /// Ten documents are each edited every 30 s, and saved after `quiet`, or ten minutes at the latest.
 pub(super) fn debouncer(service: &Service, fault: Fault, quiet: Duration) -> Result<()> {
     let save = service.dependency(fault);
-    let autosave = Debouncer::builder(&service.rt, quiet).max_delay(10 * MINUTE).concurrency(8);
+    let autosave = Debouncer::builder(&service.rt, quiet, 10 * MINUTE).concurrency(8);
     let autosave: Debouncer<u64, String> = autosave.build(move |_: (u64, String)| save())?;
     let watched = autosave.clone();
     service.registry.watch("autosave", move || watched.stats())?;

@@ -101,7 +101,7 @@ async fn a_batch_function_and_a_debounced_call_see_no_task_locals() {
         calls.lock().unwrap().push(tenant());
         anyhow::Ok(())
     };
-    let drafts = Debouncer::builder(&StrictTokio, SECOND).build(save).unwrap();
+    let drafts = Debouncer::builder(&StrictTokio, SECOND, None).build(save).unwrap();
     TENANT.sync_scope(1, || drafts.put(0, 0)).unwrap();
     sleep(MINUTE).await;
     assert_eq!(*seen.lock().unwrap(), [None]);

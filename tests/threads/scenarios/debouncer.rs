@@ -38,7 +38,7 @@ impl Row {
 fn first_puts_of_one_key_share_one_entry() {
     check(async |rt| {
         let row = Row::default();
-        let autosave = row.autosave(Debouncer::builder(&rt, NEVER))?;
+        let autosave = row.autosave(Debouncer::builder(&rt, NEVER, None))?;
 
         on_threads([1, 2], async |value| autosave.put(7, value).unwrap());
         assert!(autosave.flush(NEVER).await.is_empty());
@@ -51,7 +51,7 @@ fn first_puts_of_one_key_share_one_entry() {
 fn a_put_during_a_shutdown_is_saved_or_rejected() {
     check(async |rt| {
         let row = Row::default();
-        let autosave = row.autosave(Debouncer::builder(&rt, NEVER))?;
+        let autosave = row.autosave(Debouncer::builder(&rt, NEVER, None))?;
 
         let (put, (unsaved, stored)) =
             race!(autosave.put(7, 1), (autosave.shutdown(NEVER).await, row.get()));
@@ -65,7 +65,7 @@ fn a_put_during_a_shutdown_is_saved_or_rejected() {
 fn no_save_follows_a_removal() {
     check(async |rt| {
         let row = Row::default();
-        let autosave = row.autosave(Debouncer::builder(&rt, MS))?;
+        let autosave = row.autosave(Debouncer::builder(&rt, MS, None))?;
         autosave.put(7, 1)?;
 
         race!(assert!(autosave.flush(NEVER).await.is_empty()), {
@@ -82,7 +82,7 @@ fn no_save_follows_a_removal() {
 fn a_put_during_a_removal_is_saved_or_returned() {
     check(async |rt| {
         let row = Row::default();
-        let autosave = row.autosave(Debouncer::builder(&rt, MS))?;
+        let autosave = row.autosave(Debouncer::builder(&rt, MS, None))?;
         autosave.put(7, 1)?;
 
         let (removed, ()) = race!(autosave.remove(&7).await, autosave.put(7, 2).unwrap());
@@ -96,7 +96,7 @@ fn a_put_during_a_removal_is_saved_or_returned() {
 fn flushing_a_key_waits_for_its_own_value() {
     check(async |rt| {
         let row = Row::default();
-        let autosave = row.autosave(Debouncer::builder(&rt, NEVER))?;
+        let autosave = row.autosave(Debouncer::builder(&rt, NEVER, None))?;
         autosave.put(7, 1)?;
 
         // The flush may not cover this put, and must end although the key stays unsaved.
@@ -115,7 +115,7 @@ fn flushing_a_key_ends_the_backoff_after_a_call_that_was_running() {
     check(async |rt| {
         let calls = Counter::default();
         let counted = calls.clone();
-        let autosave = Debouncer::builder(&rt, MS).backoff(Backoff::constant(NEVER));
+        let autosave = Debouncer::builder(&rt, MS, None).backoff(Backoff::constant(NEVER));
         let autosave = autosave.build(async move |_: (u32, u32)| {
             let call = counted.increment();
             switch();
@@ -136,7 +136,8 @@ fn flushing_a_key_ends_the_backoff_after_a_call_that_was_running() {
 fn a_removed_key_passes_its_turn_on() {
     check(async |rt| {
         // All keys write to one row, so no two calls may overlap.
-        let autosave = Row::default().autosave(Debouncer::builder(&rt, NEVER).concurrency(1))?;
+        let autosave =
+            Row::default().autosave(Debouncer::builder(&rt, NEVER, None).concurrency(1))?;
         for key in [1, 2, 3] {
             autosave.put(key, key)?;
         }
@@ -151,7 +152,7 @@ fn a_failed_spawn_affects_only_its_own_put() {
     check(async |rt| {
         let row = Row::default();
         let rt = DropsFirstTask { rt, spawns: Counter::default() };
-        let autosave = row.autosave(Debouncer::builder(&rt, NEVER))?;
+        let autosave = row.autosave(Debouncer::builder(&rt, NEVER, None))?;
 
         let puts = on_threads([1, 2], async |value| autosave.put(7, value).map(|()| value));
         assert!(autosave.flush_key(&7, NEVER).await);

@@ -27,7 +27,8 @@ async fn replaced_values(rt: &impl Runtime, concurrency: usize, permits: u32) ->
         rt.sleep(ms(100)).await;
         anyhow::Ok(())
     };
-    let debouncer = Debouncer::builder(rt, SECOND).concurrency(concurrency).build(save).unwrap();
+    let debouncer =
+        Debouncer::builder(rt, SECOND, None).concurrency(concurrency).build(save).unwrap();
 
     for value in [1, 2] {
         version.store(value, SeqCst);
@@ -70,7 +71,7 @@ fn no_slot_is_lost_to_a_panic_a_hang_or_a_slow_call() {
             };
             timeout(&rt, 3 * SECOND, call).await?
         };
-        let debouncer = Debouncer::builder(&rt, SECOND).concurrency(4).build(save).unwrap();
+        let debouncer = Debouncer::builder(&rt, SECOND, None).concurrency(4).build(save).unwrap();
 
         for incident in 1..=2 {
             (0..40).for_each(|key| debouncer.put(key, true).unwrap());
@@ -97,7 +98,7 @@ fn one_slot(rt: &impl Runtime) -> (Debouncer<u32, ()>, Log<u32>) {
         if key == 0 && call == 1 { Err("down") } else { Ok(()) }
     };
 
-    let builder = Debouncer::builder(rt, ms(100)).concurrency(1);
+    let builder = Debouncer::builder(rt, ms(100), None).concurrency(1);
     (builder.backoff(Backoff::constant(LONG * 100)).build(save).unwrap(), calls)
 }
 
@@ -143,7 +144,7 @@ async fn a_flush_restarts_the_backoff_of_a_key_that_waits_for_its_turn<R: Runtim
             Ok(())
         };
         let backoff = Backoff::exponential(SECOND).with_jitter(Jitter::None);
-        let builder = Debouncer::builder(&rt, SECOND).concurrency(1).backoff(backoff);
+        let builder = Debouncer::builder(&rt, SECOND, None).concurrency(1).backoff(backoff);
         let debouncer = builder.build(save).unwrap();
 
         // Key 0 fails at 1, 2, 4, 8 and 16 s. From 32 s to 36 s, it waits for the call of key 1.

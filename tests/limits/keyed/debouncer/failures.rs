@@ -16,7 +16,7 @@ async fn delays_grow_follow_retry_after_and_restart_at_a_flush<R: Runtime>(rt: R
     let begun = rt.now();
     let starts = Log::new();
     let (clock, log) = (rt.clone(), starts.clone());
-    let builder = Debouncer::builder(&rt, SECOND).backoff(Backoff::exponential(SECOND));
+    let builder = Debouncer::builder(&rt, SECOND, None).backoff(Backoff::exponential(SECOND));
     let debouncer =
         builder.build(async move |_: (u32, u32)| match log.push((clock.now() - begun).as_secs()) {
             3 => Err(RetryAfter::new(20 * SECOND, "busy").into()),
@@ -39,7 +39,7 @@ async fn a_shutdown_retries_until_its_limit<R: Runtime>(rt: R) {
         let save = async move |_: (u32, u32)| {
             if clock.now() < begun + outage { Err("down") } else { Ok(()) }
         };
-        let debouncer = Debouncer::builder(&rt, SECOND).build(save).unwrap();
+        let debouncer = Debouncer::builder(&rt, SECOND, None).build(save).unwrap();
         debouncer.put(1, 1).unwrap();
 
         assert_eq!(debouncer.shutdown(LONG).await, unsaved);
@@ -50,7 +50,7 @@ async fn a_shutdown_retries_until_its_limit<R: Runtime>(rt: R) {
 
 async fn a_server_can_ask_for_half_an_hour<R: Runtime>(rt: R) {
     let busy = async |_: (u32, u32)| Err(RetryAfter::new(1_800 * SECOND, "busy"));
-    let debouncer = Debouncer::builder(&rt, SECOND).build(busy).unwrap();
+    let debouncer = Debouncer::builder(&rt, SECOND, None).build(busy).unwrap();
     debouncer.put(1, 1).unwrap();
 
     rt.sleep(1_800 * SECOND).await;
@@ -62,7 +62,7 @@ async fn a_server_can_ask_for_half_an_hour<R: Runtime>(rt: R) {
 
 async fn an_outage_is_a_problem_on_the_page<R: Runtime>(rt: R) {
     let fail = async |_: (u32, u32)| Err("down");
-    let builder = Debouncer::builder(&rt, LONG).backoff(Backoff::constant(LONG));
+    let builder = Debouncer::builder(&rt, LONG, None).backoff(Backoff::constant(LONG));
     let debouncer = builder.max_keys(1).build(fail).unwrap();
     let registry = Registry::new();
     let watched = debouncer.clone();
@@ -106,7 +106,7 @@ fn panics_in_the_function_the_hook_and_a_destructor_are_survived() {
         let errors = Log::new();
         let reported = errors.clone();
         let calls = Log::new();
-        let debouncer = Debouncer::<u32, Arc<Option<Bomb>>>::builder(&rt, SECOND)
+        let debouncer = Debouncer::<u32, Arc<Option<Bomb>>>::builder(&rt, SECOND, None)
             .backoff(Backoff::constant(ms(1)))
             .on_error(move |key, error| {
                 reported.push(format!("{key}: {}", with_causes(error)));
@@ -146,7 +146,7 @@ fn failures_and_lost_values_are_logged() {
             ..6 => Err::<(), _>(anyhow::anyhow!("refused").context("not saved")),
             _ => Err(GiveUp::new("deleted").into()),
         };
-        let builder = Debouncer::builder(&rt, SECOND).backoff(Backoff::constant(ms(1)));
+        let builder = Debouncer::builder(&rt, SECOND, None).backoff(Backoff::constant(ms(1)));
         let debouncer = builder.clone().on_error(|_, _| {}).build(save.clone()).unwrap();
         debouncer.put(1, 1).unwrap();
         assert_eq!(debouncer.flush(LONG).await, [1]);
@@ -172,7 +172,8 @@ fn failures_and_lost_values_are_logged() {
 #[test]
 fn an_invalid_backoff_is_rejected() {
     TokioPaused::run(async |rt| {
-        let builder = Debouncer::builder(&rt, SECOND).backoff(Backoff::exponential(Duration::ZERO));
+        let builder =
+            Debouncer::builder(&rt, SECOND, None).backoff(Backoff::exponential(Duration::ZERO));
         let error = builder.build(async |_: (u32, u32)| anyhow::Ok(())).unwrap_err();
         assert_eq!(error.field(), "first");
     });

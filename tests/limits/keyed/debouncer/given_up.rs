@@ -22,7 +22,7 @@ fn autosave(rt: &impl Runtime) -> Debouncer<u32, &'static str> {
         "fail" => Err(anyhow::anyhow!("down")),
         _ => Ok(()),
     };
-    Debouncer::builder(rt, SECOND).max_keys(3).build(save).unwrap()
+    Debouncer::builder(rt, SECOND, None).max_keys(3).build(save).unwrap()
 }
 
 async fn give_up(rt: &impl Runtime, debouncer: &Debouncer<u32, &'static str>, keys: &[u32]) {

@@ -5,6 +5,7 @@
 mod concurrency;
 mod failures;
 mod given_up;
+mod many_keys;
 mod model;
 mod one_key;
 mod one_key_model;

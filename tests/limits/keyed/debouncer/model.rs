@@ -63,9 +63,10 @@ impl Plan {
         };
         let closed = ms(500) + time(rt, 700);
         let limit = time(rt, 150);
+        let quiet = time(rt, 120);
         Self {
-            quiet: time(rt, 120),
-            max_delay: time(rt, 400),
+            quiet,
+            max_delay: quiet + time(rt, 280),
             backoff: time(rt, 150),
             puts: [(); KEYS].map(puts),
             scripts: [(); KEYS].map(|()| (0..16).map(call).collect()),
@@ -151,8 +152,7 @@ async fn follows_the_model(rt: Sim) {
     let errors = Log::new();
     let reported = errors.clone();
     let shared = (rt.clone(), Arc::clone(&plan), calls.clone());
-    let debouncer = Debouncer::builder(&rt, plan.quiet)
-        .max_delay(plan.max_delay)
+    let debouncer = Debouncer::builder(&rt, plan.quiet, plan.max_delay)
         .backoff(Backoff::constant(plan.backoff))
         .on_error(move |key, error| _ = reported.push((*key, GiveUp::is_in(error))))
         .build(async move |(key, value): (usize, usize)| {

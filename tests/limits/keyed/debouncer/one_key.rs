@@ -37,7 +37,7 @@ fn autosave(rt: &impl Runtime) -> (Debouncer<u32, &'static str>, Log<Call>) {
         }
     };
 
-    let builder = Debouncer::builder(rt, 10 * SECOND).max_keys(2);
+    let builder = Debouncer::builder(rt, 10 * SECOND, None).max_keys(2);
     (builder.backoff(Backoff::constant(5 * SECOND)).build(save).unwrap(), calls)
 }
 
@@ -149,7 +149,7 @@ async fn flush_key_reports_a_failure_and_succeeds_afterwards<R: Runtime>(rt: R) 
 
 async fn a_removed_key_is_dropped_without_waiting_for_its_timer<R: Runtime>(rt: R) {
     let save = async |_: (Arc<str>, Arc<Held>)| anyhow::Ok(());
-    let debouncer = Debouncer::builder(&rt, LONG * 1_000).build(save).unwrap();
+    let debouncer = Debouncer::builder(&rt, LONG * 1_000, None).build(save).unwrap();
     let key = Arc::<str>::from("draft");
     let (value, is_dropped) = Held::new();
     debouncer.put(Arc::clone(&key), Arc::new(value)).unwrap();

@@ -78,9 +78,10 @@ impl Plan {
 
         let mut steps: Vec<_> = (0..80).map(step).collect();
         steps.sort_by_key(|step| step.at);
+        let quiet = time(rt, 80);
         Self {
-            quiet: time(rt, 80),
-            max_delay: time(rt, 200),
+            quiet,
+            max_delay: quiet + time(rt, 120),
             backoff: time(rt, 100),
             concurrency: [None, Some(1), Some(2)][rt.entropy() as usize % 3],
             steps,
@@ -269,7 +270,7 @@ async fn follows_the_model(rt: Sim) {
             Outcome::GaveUp => anyhow::bail!(GiveUp::new("invalid")),
         }
     };
-    let mut builder = Debouncer::builder(&rt, plan.quiet).max_delay(plan.max_delay);
+    let mut builder = Debouncer::builder(&rt, plan.quiet, plan.max_delay);
     if let Some(calls) = plan.concurrency {
         builder = builder.concurrency(calls);
     }

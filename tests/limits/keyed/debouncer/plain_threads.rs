@@ -16,7 +16,7 @@ fn autosave(rt: &impl Runtime) -> (Debouncer<u32, u32>, Log<(u32, u32)>) {
         log.push(pair);
         anyhow::Ok(())
     };
-    (Debouncer::builder(rt, SECOND).max_keys(2).build(save).unwrap(), saves)
+    (Debouncer::builder(rt, SECOND, None).max_keys(2).build(save).unwrap(), saves)
 }
 
 fn on_plain_thread<T: Send>(body: impl FnOnce() -> T + Send) -> thread::Result<T> {
@@ -24,15 +24,16 @@ fn on_plain_thread<T: Send>(body: impl FnOnce() -> T + Send) -> thread::Result<T
 }
 
 #[test]
-fn with_current_tokio_only_its_own_put_of_a_new_key_fails() {
+fn with_current_tokio_only_its_own_put_of_the_first_key_fails() {
     TokioPaused::run(async |_| {
         let (debouncer, saves) = autosave(&CurrentTokio);
         for _incident in 0..2 {
-            debouncer.put(1, 10).unwrap();
-            let puts = on_plain_thread(|| [debouncer.put(1, 11), debouncer.put(2, 20)]);
-            assert_eq!(puts.unwrap(), [Ok(()), Err(DebouncerError::RuntimeGone(20))]);
+            let first = on_plain_thread(|| debouncer.put(2, 20));
+            assert_eq!(first.unwrap(), Err(DebouncerError::RuntimeGone(20)));
 
-            debouncer.put(2, 21).unwrap();
+            debouncer.put(1, 10).unwrap();
+            let puts = on_plain_thread(|| [debouncer.put(1, 11), debouncer.put(2, 21)]);
+            assert_eq!(puts.unwrap(), [Ok(()), Ok(())]);
             assert_eq!(debouncer.flush(LONG).await, [0_u32; 0]);
         }
 

@@ -46,7 +46,7 @@ async fn every_newest_value_is_saved_or_returned<R: Runtime>(rt: R) {
     let running: Arc<[Census; KEYS]> = Arc::default();
     let saved = Log::new();
     let shared = (rt.clone(), Arc::clone(&running), saved.clone());
-    let builder = Debouncer::builder(&rt, ms(2)).max_delay(ms(5)).max_keys(MAX_KEYS);
+    let builder = Debouncer::builder(&rt, ms(2), ms(5)).max_keys(MAX_KEYS);
     let builder = builder.backoff(Backoff::constant(ms(2)));
     let debouncer = builder.build(async move |(key, value): (usize, u32)| {
         let (rt, running, saved) = shared.clone();
@@ -126,7 +126,8 @@ async fn saved_rows_are_current_and_deleted_rows_stay_deleted<R: Runtime>(rt: R)
     let rows = Arc::<Rows>::default();
     let running = Census::default();
     let shared = (rt.clone(), Arc::clone(&rows), running.clone());
-    let builder = Debouncer::builder(&rt, ms(2)).concurrency(2).backoff(Backoff::constant(ms(1)));
+    let builder =
+        Debouncer::builder(&rt, ms(2), None).concurrency(2).backoff(Backoff::constant(ms(1)));
     let debouncer = builder.build(async move |(key, value): (usize, u32)| {
         let (rt, rows, running) = shared.clone();
         let _running = (running.enter(), rows[key].calls.enter());
@@ -165,12 +166,12 @@ on_every_runtime!(
 fn outlives<H: Host>(name: &'static str) {
     let (busy, idle) = H::run(async |rt| {
         let hang = async |_: (u32, u32)| std::future::pending::<anyhow::Result<()>>().await;
-        let busy = Debouncer::builder(&rt, LONG * 100).build(hang).unwrap();
+        let busy = Debouncer::builder(&rt, LONG * 100, None).build(hang).unwrap();
         busy.put(2, 20).unwrap();
         assert_eq!(busy.flush(ms(1)).await, [2]);
         eventually(&rt, "it is called", || busy.stats().calls == 1).await;
         busy.put(1, 10).unwrap();
-        (busy, Debouncer::builder(&rt, ms(1)).build(hang).unwrap())
+        (busy, Debouncer::builder(&rt, ms(1), None).build(hang).unwrap())
     });
 
     watched(name, move || {

@@ -21,7 +21,7 @@ async fn typing_is_saved_after_max_delay_and_after_a_pause<R: Runtime>(rt: R) {
     let begun = rt.now();
     let saves = Log::new();
     let (clock, log) = (rt.clone(), saves.clone());
-    let autosave = Debouncer::builder(&rt, 2 * SECOND).max_delay(10 * SECOND);
+    let autosave = Debouncer::builder(&rt, 2 * SECOND, 10 * SECOND);
     let autosave = autosave.build(async move |(_, text): (u64, u32)| {
         log.push(((clock.now() - begun).as_secs(), text));
         anyhow::Ok(())
@@ -37,10 +37,24 @@ async fn typing_is_saved_after_max_delay_and_after_a_pause<R: Runtime>(rt: R) {
     assert_eq!(saves.all(), [(10, 14), (16, 20)], "saving should outlive the handle");
 }
 
+async fn a_key_that_keeps_changing_is_saved_only_with_a_max_delay<R: Runtime>(rt: R) {
+    for (max_delay, calls) in [(Some(ms(9_500)), 60), (None, 0)] {
+        let save = async |_: (u32, u32)| anyhow::Ok(());
+        let autosave = Debouncer::builder(&rt, 2 * SECOND, max_delay).build(save).unwrap();
+        for edit in 0..600 {
+            autosave.put(7, edit).unwrap();
+            rt.sleep(SECOND).await;
+        }
+
+        assert_eq!(autosave.stats().calls, calls);
+        assert_eq!(autosave.shutdown(LONG).await, []);
+    }
+}
+
 async fn calls_and_shutdown_ignore_a_deadline_but_flush_does_not<R: Runtime>(rt: R) {
     let clock = rt.clone();
     let slow = async move |_: (u32, u32)| sleep(&clock, SECOND).await;
-    let debouncer = Debouncer::builder(&rt, ms(1)).build(slow).unwrap();
+    let debouncer = Debouncer::builder(&rt, ms(1), None).build(slow).unwrap();
     let hurried = Ambient::empty().with_deadline(rt.now() + ms(10));
 
     let request = async {
@@ -59,7 +73,7 @@ async fn a_policy_limits_the_calls_and_ends_those_that_hang<R: Runtime>(rt: R) {
         Policy::builder(&rt).concurrency_limit(&slots).timeout(3 * SECOND).build().unwrap();
     let running = Census::default();
     let (clock, census, calls) = (rt.clone(), running.clone(), Log::new());
-    let crm = Debouncer::builder(&rt, 2 * SECOND).build(async move |_: (u32, ())| {
+    let crm = Debouncer::builder(&rt, 2 * SECOND, None).build(async move |_: (u32, ())| {
         let sync = async |_| {
             let _running = census.enter();
             clock.sleep(if calls.push(()) % 10 == 0 { LONG * 100 } else { ms(50) }).await;
@@ -83,7 +97,7 @@ async fn a_full_debouncer_rejects_only_new_keys_and_recovers<R: Runtime>(rt: R) 
         log.push(pair);
         anyhow::Ok(())
     };
-    let debouncer = Debouncer::builder(&rt, LONG * 100).max_keys(1).build(save).unwrap();
+    let debouncer = Debouncer::builder(&rt, LONG * 100, None).max_keys(1).build(save).unwrap();
 
     debouncer.put(1, 10).unwrap();
     let error = debouncer.put(2, 20).unwrap_err();
@@ -99,7 +113,7 @@ async fn a_full_debouncer_rejects_only_new_keys_and_recovers<R: Runtime>(rt: R) 
 
 async fn keys_and_values_are_dropped_once_saved<R: Runtime>(rt: R) {
     let save = async |_: (Arc<str>, Arc<Held>)| anyhow::Ok(());
-    let debouncer = Debouncer::builder(&rt, ms(1)).build(save).unwrap();
+    let debouncer = Debouncer::builder(&rt, ms(1), None).build(save).unwrap();
     let key = Arc::<str>::from("draft");
     let (value, is_dropped) = Held::new();
 
@@ -111,7 +125,7 @@ async fn keys_and_values_are_dropped_once_saved<R: Runtime>(rt: R) {
 /// These loops use up the task's budget, so that an operation yields at its first poll.
 async fn one_poll_begins_a_flush_or_a_shutdown_in_a_busy_task<R: Runtime>(rt: R) {
     let build = |_| {
-        let builder = Debouncer::builder(&rt, LONG * 100);
+        let builder = Debouncer::builder(&rt, LONG * 100, None);
         builder.build(async |_: (u32, u32)| anyhow::Ok(())).unwrap()
     };
     let debouncers: Vec<_> = (0..300).map(build).collect();
@@ -134,6 +148,7 @@ in_virtual_time!(
     seeds = 5;
     one_poll_begins_a_flush_or_a_shutdown_in_a_busy_task,
     typing_is_saved_after_max_delay_and_after_a_pause,
+    a_key_that_keeps_changing_is_saved_only_with_a_max_delay,
     calls_and_shutdown_ignore_a_deadline_but_flush_does_not,
     a_policy_limits_the_calls_and_ends_those_that_hang,
 );

@@ -68,7 +68,7 @@ async fn a_debouncer_is_kept_while_it_has_unsaved_values<R: Runtime>(rt: R) {
     let stored = Arc::clone(&sink.stored);
     let debouncers = PerKey::<u32, _>::builder(&rt).build(move |rt, _| {
         let sink = sink.clone();
-        Debouncer::builder(rt, MINUTE).build(async move |_: (u32, u32)| sink.store(1))
+        Debouncer::builder(rt, MINUTE, None).build(async move |_: (u32, u32)| sink.store(1))
     });
     let debouncers = debouncers.unwrap();
     for tenant in 1..=10 {

@@ -9,7 +9,7 @@ use tokio::runtime::Builder;
 use crate::delay_queue::{ByHand, QUIET};
 use crate::sample::{Filled, Outcome, Sample};
 
-/// Has a runtime of its own, which runs the keys' tasks and ends them.
+/// Has a runtime of its own, which runs the debouncer's tasks and ends them.
 pub(crate) fn ours(_: &Tokio, size: u64) -> Outcome<Sample> {
     let runtime = Builder::new_current_thread().enable_time().build()?;
     let rt = Tokio::new(runtime.handle().clone())?;
@@ -18,11 +18,11 @@ pub(crate) fn ours(_: &Tokio, size: u64) -> Outcome<Sample> {
     let filled = Filled::new(|watch| {
         runtime.block_on(async {
             let debouncer =
-                Debouncer::builder(&rt, QUIET).max_keys(size.try_into()?).build(save)?;
+                Debouncer::builder(&rt, QUIET, None).max_keys(size.try_into()?).build(save)?;
             for key in 0..size {
                 watch.time(|| debouncer.put(key, key))?;
             }
-            // Tasks run in order, so each key has its timer after this one.
+            // Tasks run in order, so the debouncer has its timer after this one.
             tokio::spawn(async {}).await?;
             Ok(debouncer)
         })
