@@ -8,8 +8,8 @@ use mtaio_runtime::Coop;
 
 use super::error::{GatherError, Rejection, RunError};
 use super::launch::{InFlight, Launch, Limited};
+use super::permits::{Patience, Permit, Turn};
 use crate::macros::debug_shows;
-use crate::sync::{Acquire, Permit};
 
 /// A set of futures whose results are collected when you await it.
 ///
@@ -158,7 +158,7 @@ pub struct Gathering<
     next: Option<(usize, F)>,
     launch: L,
     /// The pending permit request, while this gather is waiting for other work to release a permit.
-    turn: Option<Acquire>,
+    turn: Turn,
     /// The index of a future that the executor rejected. It is reported after those in flight have
     /// ended, since an error would cancel them.
     rejected: Option<(usize, Rejection)>,
@@ -318,7 +318,7 @@ impl<I: Iterator<Item: Future>, L: Launch<I::Item>, C> Gathering<I, L, C> {
         if self.turn.is_none() && self.in_flight.len() >= max {
             return Poll::Pending;
         }
-        self.launch.poll_permit(&mut self.turn, cx)
+        self.launch.poll_permit(&mut self.turn, Patience::Endless, cx)
     }
 }
 

@@ -9,10 +9,11 @@ use mtaio_runtime::{JoinError, Panic, Task, TaskName};
 use pin_project_lite::pin_project;
 
 use super::error::{Rejection, RunError};
+use super::permits::{Patience, Permit, Permits, Turn};
 use super::registry::{Epoch, Rejected};
 use super::task_executor::TaskExecutor;
 use crate::contain::Contained;
-use crate::sync::{Acquire, Permit, Permits, SlotSet};
+use crate::sync::SlotSet;
 
 /// A way to run futures of type `F` under a concurrency limit.
 #[allow(unnameable_types, reason = "internal: users only rely on its implementations")]
@@ -25,12 +26,13 @@ pub trait Launch<F: Future> {
     /// Waits for a permit, storing the pending request in `turn`. Returns immediately if there is no limit.
     fn poll_permit(
         &mut self,
-        turn: &mut Option<Acquire>,
+        turn: &mut Turn,
+        patience: Patience,
         cx: &mut Context<'_>,
     ) -> Poll<Result<Option<Permit>, Rejection>> {
         let Some(permits) = self.permits() else { return Poll::Ready(Ok(None)) };
-        let permit = match Pin::new(turn.get_or_insert_with(|| permits.acquire())).poll(cx) {
-            Poll::Ready(permit) => Ok(Some(permit)),
+        let permit = match permits.poll_acquire(turn, patience, cx) {
+            Poll::Ready(permit) => permit.map(Some),
             Poll::Pending => Err(ready!(self.poll_rejected(cx))),
         };
         *turn = None;
@@ -126,31 +128,50 @@ pin_project! {
         // Declared first, so that the future is dropped before its permit is released.
         #[pin]
         future: Contained<F>,
-        turn: Option<Acquire>,
-        permit: Option<Permit>,
+        admission: Admission,
+    }
+}
+
+enum Admission {
+    Waiting(Arc<Permits>, Turn),
+    /// There is no permit if there is no limit.
+    Granted {
+        _permit: Option<Permit>,
+    },
+}
+
+impl Admission {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        if let Self::Waiting(permits, turn) = self {
+            let permit = ready!(permits.poll_acquire(turn, Patience::Endless, cx));
+            let permit = permit.unwrap_or_else(|_| unreachable!("an endless wait can't fail"));
+            *self = Self::Granted { _permit: Some(permit) };
+        }
+        Poll::Ready(())
     }
 }
 
 impl<F> Limited<F> {
     /// Creates a future that first acquires one of `permits`, which is `None` if there is no limit.
     pub(super) fn waiting(future: F, permits: Option<&Arc<Permits>>) -> Self {
-        let turn = permits.map(|permits| permits.acquire());
-        Self { future: Contained::new(future), turn, permit: None }
+        let waiting = |permits| Admission::Waiting(Arc::clone(permits), None);
+        let admission = permits.map_or(Admission::Granted { _permit: None }, waiting);
+        Self { future: Contained::new(future), admission }
     }
 
     pub(super) const fn admitted(future: F, permit: Option<Permit>) -> Self {
-        Self { future: Contained::new(future), turn: None, permit }
+        Self { future: Contained::new(future), admission: Admission::Granted { _permit: permit } }
     }
 }
 
 impl<F: Future> Future for Limited<F> {
     type Output = Result<F::Output, Panic>;
 
+    #[inline]
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = self.project();
-        if let Some(turn) = this.turn {
-            *this.permit = Some(ready!(Pin::new(turn).poll(cx)));
-            *this.turn = None;
+        if matches!(this.admission, Admission::Waiting(..)) {
+            ready!(this.admission.poll(cx));
         }
         this.future.poll(cx)
     }
