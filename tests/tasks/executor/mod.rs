@@ -16,6 +16,7 @@ mod gather;
 mod in_flight;
 mod limit;
 mod many_items;
+mod map;
 mod overload;
 mod run;
 mod runtime_shutdown;
