@@ -3,7 +3,8 @@
 use std::collections::VecDeque;
 
 use super::event::AnyEvent;
-use super::pattern::{Pattern, PatternMap};
+use super::pattern::Pattern;
+use super::pattern_map::PatternMap;
 use super::select::Select;
 use crate::sync::Numbered;
 

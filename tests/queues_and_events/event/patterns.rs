@@ -1,7 +1,8 @@
 //! Patterns, and the lookup of listeners by pattern.
 
 use mtaio::Runtime;
-use mtaio::event::{AnyEvent, EventEmitter, Pattern};
+use mtaio::event::{AnyEvent, EventEmitter, Pattern, Topics};
+use mtaio::queue::Overflow;
 use mtaio_test::{block_on, on_every_runtime};
 
 on_every_runtime!(seeds = 30; the_pattern_tree_agrees_with_individual_matches);
@@ -33,6 +34,26 @@ fn a_wildcard_in_an_event_name_is_literal() {
         let expected = patterns.iter().filter(|pattern| pattern.matches(name)).count();
         assert_eq!(block_on(emitter.emit_named(name, ())).ran, expected, "{name}");
     }
+}
+
+#[test]
+fn the_deepest_patterns_and_far_deeper_names_fit_on_a_small_stack() {
+    let program = || {
+        let emitter = EventEmitter::new();
+        let topics = Topics::new();
+        let patterns = [["a"; 128].join("."), ["*"; 128].join("."), ["a."; 127].concat() + "#"];
+        let _subscribers = patterns.map(|pattern| {
+            emitter.on_pattern(&pattern, async |_: &AnyEvent| {}).unwrap();
+            topics.subscribe(&pattern, Overflow::Block(2)).unwrap()
+        });
+
+        for (levels, matches) in [(128, 3), (100_000, 1)] {
+            let name = vec!["a"; levels].join(".");
+            assert_eq!(block_on(emitter.emit_named(name.clone(), ())).ran, matches);
+            assert_eq!(topics.try_publish(name, ()).unwrap().taken, matches);
+        }
+    };
+    std::thread::Builder::new().stack_size(128 << 10).spawn(program).unwrap().join().unwrap();
 }
 
 async fn the_pattern_tree_agrees_with_individual_matches<R: Runtime>(rt: R) {
