@@ -25,6 +25,10 @@ impl EmitterBuilder {
     /// They start in their usual order, before the emit waits for any of them. A handler that returns
     /// [`Flow::Stop`](super::Flow::Stop) without awaiting anything keeps the later ones from starting.
     ///
+    /// The exception is a cache's `invalidate_on`: later handlers start only once it has ended, so
+    /// that they don't read the old value. On a filtered or mapped view, they also wait for that
+    /// view's other handlers of high priority.
+    ///
     /// **An emit still waits for all handlers**, so a slow handler delays the caller's later
     /// events. Register such a handler with [`subscribe_buffered`](super::View::subscribe_buffered)
     /// instead, which gives it its own task and buffer.
@@ -47,6 +51,7 @@ impl EmitterBuilder {
     }
 
     /// Calls `hook` as soon as a handler of this emitter, or of one of its views, fails or panics.
+    /// It also gets each handler that a cancelled emit has [skipped](super::HandlerError::Skipped).
     ///
     /// Without a hook, the `tracing` feature logs each handler's 1st, 2nd, 4th, 8th, ... failure.
     /// After 100 handlers have failed, all further handlers share one count.

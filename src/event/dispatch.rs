@@ -15,12 +15,15 @@ use std::iter::successors;
 use std::mem;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll};
 
 use futures_util::future::BoxFuture;
 use mtaio_runtime::Coop;
 
+use super::cancel;
 use super::depth::Level;
+use super::error::RecursionError;
 use super::event::{AnyEvent, Routed};
 use super::listener::Priority;
 use super::registry::{CallMemory, Entry, Registry};
@@ -31,7 +34,8 @@ use crate::sync::SlotSet;
 
 /// Calls the listeners of one event, one at a time or concurrently.
 ///
-/// If this future is dropped midway, the running calls are dropped, and the hooks get a partial report.
+/// If this future is dropped midway, the running calls are dropped, the remaining listeners are
+/// [skipped](cancel::skip), and the hooks get a partial report.
 #[must_use = "futures do nothing unless polled"]
 pub(super) struct Dispatch<'a> {
     registry: &'a Registry,
@@ -47,20 +51,28 @@ pub(super) struct Dispatch<'a> {
     /// The index of the next listener. With a wider integer, this struct would be too large to move without a function
     /// call.
     next: u32,
-    /// Whether the call of the next listener has started.
+    /// Whether the call of the next listener has started. In concurrent mode, whether the next
+    /// listener waits for the one before it.
     is_calling: bool,
+    /// Whether the emit must begin even if it is dropped, as it must after it has only yielded.
+    must_begin: bool,
     /// The pending calls, in concurrent mode.
-    concurrent: Option<Box<SlotSet<u32, BoxFuture<'static, Outcome>>>>,
+    concurrent: Option<Box<Running>>,
     report: Report,
     coop: Coop,
 }
+
+/// Concurrent calls, by the index of the listener that follows each.
+type Running = SlotSet<u32, BoxFuture<'static, Outcome>>;
 
 impl<'a> Dispatch<'a> {
     /// Emits `event` on an emitter.
     #[inline]
     pub(super) fn new(registry: &'a Registry, event: AnyEvent) -> Self {
         // The event's route starts here. `lead_on` uses the route to detect pipe loops.
-        let routed = Routed { event, place: registry.address(), pipe: 0, before: None };
+        let place = registry.address();
+        let is_cancelled = AtomicBool::new(false);
+        let routed = Routed { event, place, pipe: 0, before: None, is_cancelled };
         Self::of(registry, routed, None)
     }
 
@@ -75,10 +87,34 @@ impl<'a> Dispatch<'a> {
             poll: None,
             next: 0,
             is_calling: false,
+            must_begin: false,
             concurrent: None,
             report: Report::default(),
             coop: Coop::new(),
         }
+    }
+
+    /// Finds the listeners, and registers the current poll. Returns `None` if the event is
+    /// suppressed, which ends the emit.
+    #[inline(always)]
+    fn begin(&mut self) -> Option<Box<CallMemory>> {
+        self.must_begin = false;
+        let event = &self.event.as_ref()?.event;
+        let Some((memory, poll)) = self.registry.begin(event) else {
+            // No poll was registered, so there is nothing to clean up.
+            self.event = None;
+            return None;
+        };
+
+        self.poll = Some(poll);
+        if !self.registry.is_view {
+            self.registry.hooks.before(event);
+        }
+        self.report.other_types = memory.other_types;
+        if log::IS_ON && memory.is_mismatched {
+            self.registry.hooks.on_mismatch(event, memory.other_types);
+        }
+        Some(memory)
     }
 
     /// Resumes the pending call, then makes the remaining calls one at a time.
@@ -125,7 +161,20 @@ impl<'a> Dispatch<'a> {
     #[inline(never)]
     fn poll_concurrent(&mut self, memory: &CallMemory, cx: &mut Context<'_>) -> Poll<()> {
         let mut running = self.concurrent.take().unwrap_or_else(|| Box::new(SlotSet::new()));
-        while !self.report.stopped {
+        loop {
+            self.start_calls(memory, &mut running);
+            let Poll::Ready(next) = running.poll_next(cx) else { break };
+            let Some((key, outcome)) = next else { return Poll::Ready(()) };
+            self.is_calling &= key != self.next;
+            self.add(outcome);
+        }
+        self.concurrent = Some(running);
+        Poll::Pending
+    }
+
+    /// Starts the remaining calls, up to an invalidation that has to wait.
+    fn start_calls(&mut self, memory: &CallMemory, running: &mut Running) {
+        while !self.report.stopped && !self.is_calling {
             let Some((entry, _)) = memory.calls.get(self.next as usize) else { break };
             self.next += 1;
             if !claim_call(entry, self.only, self.registry) {
@@ -137,16 +186,11 @@ impl<'a> Dispatch<'a> {
                 Ok(mut call) => Box::pin(poll_fn(move |cx| call(&mut event, cx))),
                 Err(panic) => Box::pin(ready(Report::of_panic(entry.id, panic))),
             };
-            if let Poll::Ready((_, outcome)) = running.start(self.next, || call) {
-                self.add(outcome);
+            match running.start(self.next, || call) {
+                Poll::Ready((_, outcome)) => self.add(outcome),
+                Poll::Pending => self.is_calling = entry.invalidates(),
             }
         }
-        while let Poll::Ready(next) = running.poll_next(cx) {
-            let Some((_, outcome)) = next else { return Poll::Ready(()) };
-            self.add(outcome);
-        }
-        self.concurrent = Some(running);
-        Poll::Pending
     }
 
     /// Records a failure for each listener instead of calling it.
@@ -156,7 +200,7 @@ impl<'a> Dispatch<'a> {
         self.next = memory.calls.len() as u32;
         for (entry, _) in &memory.calls {
             if is_meant(entry, self.only) && !entry.is_removed() {
-                self.add(Report::of_refusal(entry.id, depth));
+                self.add(Report::of_refusal(entry.id, RecursionError { depth }));
             }
         }
     }
@@ -184,9 +228,20 @@ impl<'a> Dispatch<'a> {
 
     /// Ends an emit that is dropped midway.
     #[cold]
-    fn give_up(&mut self, mut memory: CallMemory) {
+    fn give_up(&mut self) {
+        let Some(mut memory) = self.memory.take().or_else(|| self.begin()) else { return };
         self.report.dropped = true;
         discard(self.concurrent.take());
+        let is_next_running = self.is_calling && !self.registry.is_concurrent;
+        let started = self.next as usize + usize::from(is_next_running);
+        memory.calls.drain(..started).for_each(discard);
+
+        if let Some(event) = self.event.as_ref().filter(|_| !self.report.stopped) {
+            // This may call handlers, so `off` has to wait for it.
+            self.poll.get_or_insert_with(|| self.registry.begin_poll());
+            let rest = memory.calls.iter().map(|(entry, _)| &**entry);
+            cancel::skip(self.registry, event, rest.filter(|entry| is_meant(entry, self.only)));
+        }
         memory.calls.drain(..).for_each(discard);
 
         // A view is cancelled together with its emitter, which logs that.
@@ -206,7 +261,7 @@ impl<'a> Dispatch<'a> {
 
     fn end(&mut self, memory: Option<Box<CallMemory>>) {
         let event = self.event.take();
-        if let Some(event) = &event {
+        if let Some(event) = event.as_ref().filter(|_| !self.registry.is_view) {
             self.registry.hooks.after(&event.event, &self.report);
         }
         self.registry.finish(self.poll.take(), memory, &self.report);
@@ -220,10 +275,13 @@ impl Future for Dispatch<'_> {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Report> {
         let this = &mut *self;
-        ready!(this.coop.poll_proceed(cx));
+        if this.coop.poll_proceed(cx).is_pending() {
+            this.must_begin = true;
+            return Poll::Pending;
+        }
         // Track how deeply emits are nested on this thread, since a handler may emit the event it handles.
         let level = Level::enter();
-        let Some(event) = &this.event else { panic!("polled after completion") };
+        assert!(this.event.is_some(), "polled after completion");
         let mut memory = match this.memory.take() {
             // This is not the first poll.
             Some(memory) => {
@@ -231,17 +289,9 @@ impl Future for Dispatch<'_> {
                 memory
             }
             None => {
-                let Some((memory, poll)) = this.registry.begin(&event.event) else {
-                    // The event is suppressed. No poll was registered, so there is nothing to clean up.
-                    this.event = None;
+                let Some(memory) = this.begin() else {
                     return Poll::Ready(Report { suppressed: true, ..Report::default() });
                 };
-                this.poll = Some(poll);
-                this.registry.hooks.before(&event.event);
-                this.report.other_types = memory.other_types;
-                if log::IS_ON && memory.is_mismatched {
-                    this.registry.hooks.on_mismatch(&event.event, memory.other_types);
-                }
                 if let Some(depth) = level.too_deep() {
                     this.refuse(&memory, depth);
                 }
@@ -253,6 +303,10 @@ impl Future for Dispatch<'_> {
             true => this.poll_concurrent(&memory, cx),
         };
         if polled.is_ready() {
+            // Check this last, since a stream that ends during the emit can miss the event.
+            if let Some(id) = this.registry.closed.get() {
+                this.add(Report::of_refusal(*id, "the emitter is closed"));
+            }
             this.end(Some(memory));
             return Poll::Ready(mem::take(&mut this.report));
         }
@@ -266,8 +320,8 @@ impl Drop for Dispatch<'_> {
     #[inline]
     fn drop(&mut self) {
         // `memory` is `None` before the first poll and after completion.
-        if let Some(memory) = self.memory.take() {
-            self.give_up(*memory);
+        if self.memory.is_some() || self.must_begin {
+            self.give_up();
         }
         // A poll is still registered if a destructor panicked during it.
         if self.poll.is_some() {
@@ -309,7 +363,13 @@ impl Routed {
         if is_loop {
             return registry.count_loop();
         }
-        let routed = Self { event, place, pipe, before: Some(Arc::clone(from)) };
+
+        let is_cancelled = AtomicBool::new(false);
+        let routed = Self { event, place, pipe, before: Some(Arc::clone(from)), is_cancelled };
+        if from.is_cancelled.load(Ordering::Relaxed) {
+            Dispatch::of(registry, routed, only).give_up();
+            return Report::default();
+        }
         Dispatch::of(registry, routed, only).await
     }
 }

@@ -11,7 +11,7 @@ use crate::retryable::verdict::{Reason, provide_verdict};
 
 pub(super) type BoxError = Box<dyn Error + Send + Sync>;
 
-/// A handler that failed or panicked.
+/// A handler that failed, panicked or was skipped.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub struct Failure {
@@ -43,6 +43,9 @@ pub enum HandlerError {
     Failed(BoxError),
     /// The handler panicked.
     Panicked(Panic),
+    /// The emit was cancelled before it called the handler. Only the
+    /// [`on_error`](super::EmitterBuilder::on_error) hook gets this.
+    Skipped,
 }
 
 impl fmt::Display for HandlerError {
@@ -54,6 +57,7 @@ impl fmt::Display for HandlerError {
         match self {
             Self::Failed(error) => write!(f, "failed: {error}"),
             Self::Panicked(panic) => write!(f, "panicked: {panic}"),
+            Self::Skipped => f.write_str("was skipped because the emit was cancelled"),
         }
     }
 }
@@ -73,7 +77,7 @@ impl HandlerError {
     pub fn downcast_ref<E: Error + 'static>(&self) -> Option<&E> {
         match self {
             Self::Failed(error) => error.downcast_ref(),
-            Self::Panicked(_) => None,
+            Self::Panicked(_) | Self::Skipped => None,
         }
     }
 }
@@ -90,8 +94,8 @@ impl Retryable for HandlerError {
     }
 }
 
-/// The shutdown of a [`BatchListener`](super::BatchListener) or a
-/// [`BufferedSubscription`](super::BufferedSubscription) found events that were not handled.
+/// The shutdown of a [`BufferedSubscription`](super::BufferedSubscription) found events that were
+/// not handled.
 ///
 /// Its [source](Error::source) has the message of the handler's first failure, if any.
 #[derive(Clone, Debug)]

@@ -4,6 +4,7 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::ops::Deref;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 use crate::macros::debug_shows;
 
@@ -125,7 +126,7 @@ impl AnyEvent {
 
 debug_shows! { [] AnyEvent[] { name: name } }
 
-/// An owned event, as delivered by streams and batches, which can outlive the emit. Dereferences to its payload.
+/// An owned event, as delivered by streams, which can outlive the emit. Dereferences to its payload.
 ///
 /// Clones share the event.
 #[derive(Clone)]
@@ -192,6 +193,8 @@ pub(super) struct Routed {
     /// The address of the pipe that the event arrived through, or 0 if there was none.
     pub(super) pipe: usize,
     pub(super) before: Option<Arc<Self>>,
+    /// Whether the emit was dropped at this place.
+    pub(super) is_cancelled: AtomicBool,
 }
 
 /// Identifies the events of one name and payload type.

@@ -175,6 +175,10 @@ impl Subscription {
     pub fn keep(mut self) -> Option<Listener> {
         self.0.take()
     }
+
+    pub(super) fn entry(&self) -> Option<Arc<Entry>> {
+        self.0.as_ref()?.entry.upgrade()
+    }
 }
 
 impl Drop for Subscription {

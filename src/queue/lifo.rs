@@ -18,7 +18,7 @@ use crate::sync::Shrink;
 /// use mtaio::queue::LifoQueue;
 ///
 /// # mtaio_sim::Sim::run(0, |_rt| async move {
-/// let idle = LifoQueue::unbounded();
+/// let idle = LifoQueue::unbounded().discard_on_drop();
 /// for connection in ["first", "second", "third"] {
 ///     idle.put(connection).await?;
 /// }

@@ -217,7 +217,8 @@ struct Channel<T> {
 
 impl<T> Channel<T> {
     fn new() -> Self {
-        Self { items: Queue::unbounded(), reader: AssertUnwindSafe(AtomicWaker::new()) }
+        let items = Queue::unbounded().discard_on_drop();
+        Self { items, reader: AssertUnwindSafe(AtomicWaker::new()) }
     }
 
     fn put(&self, item: T) {

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
 use mtaio::cache::{DistributedCache, LayeredCache, MemoryNode, NodeWrite, TtlCache, cached};
-use mtaio::event::{AnyEvent, Event, EventEmitter, SharedEvent, Topics};
+use mtaio::event::{AnyEvent, Event, EventEmitter, Topics};
 use mtaio::executor::Drain;
 use mtaio::keyed::Debouncer;
 use mtaio::limit::{
@@ -251,13 +251,9 @@ async fn events<R: Runtime>(rt: R) {
         let (replayed, _) = emitter.on_replayed(async |_: &Login| {}).await;
         replayed.off().await;
         listener.off().await;
-        let batch = emitter.of::<Login>().batch(1);
-        let batches = batch.on(&rt, async |_: &[SharedEvent<Login>]| {}).unwrap();
         let waits = emitter.of::<Login>().wait_for(|login| login.0.len() == 3);
         emitter.emit(Login(name.clone())).await;
         drop(waits.await);
-        batches.shutdown(LONG).await.unwrap();
-        assert!(!batches.off().await);
         let view = emitter.of::<Login>();
         let buffered =
             view.subscribe_buffered(&rt, Overflow::Latest, async |_: &Login| {}).unwrap();

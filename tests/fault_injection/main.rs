@@ -5,7 +5,6 @@
 
 mod cache;
 mod event;
-mod event_batches;
 mod executor;
 mod leaving_callers;
 mod policy;

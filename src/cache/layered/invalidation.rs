@@ -2,11 +2,11 @@
 
 use std::error::Error;
 use std::hash::Hash;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use super::layered_cache::LayeredCache;
 use crate::cache::local::invalidation::Invalidate;
-use crate::event::{Listener, Priority, View};
+use crate::event::{Listener, View};
 
 impl<K, V> LayeredCache<K, V>
 where
@@ -52,15 +52,8 @@ where
     {
         let cache = Arc::downgrade(&self.0);
         let which = Arc::new(which);
-        let own = Arc::new(OnceLock::<Listener>::new());
-        let known = Arc::clone(&own);
-        let listener = events.into().on_with(Priority::HIGH, move |event: &T| {
+        let listener = events.into().on_invalidation(move |event: &T| {
             let found = cache.upgrade().map(|cache| (Self(cache, None), which(event)));
-            if found.is_none() {
-                // The cache has been dropped, so unregister this listener.
-                drop(known.get().map(Listener::off));
-            }
-
             async move {
                 match found {
                     Some((cache, Invalidate::Keys(keys))) => cache.remove_many(&keys).await?,
@@ -70,6 +63,7 @@ where
                 Ok::<(), Box<dyn Error + Send + Sync>>(())
             }
         });
-        own.get_or_init(|| listener).clone()
+        self.0.local.event_listeners.add(listener.clone());
+        listener
     }
 }

@@ -1,8 +1,10 @@
 use std::hash::{BuildHasher, Hash};
-use std::sync::{Arc, OnceLock};
+use std::mem;
+use std::sync::{Arc, Mutex};
 
 use super::ttl_cache::TtlCache;
-use crate::event::{Listener, Priority, View};
+use crate::event::{Listener, View};
+use crate::sync::lock;
 
 /// The keys that an event invalidates; for [`TtlCache::invalidate_on`] and
 /// [`LayeredCache::invalidate_on`](crate::cache::LayeredCache::invalidate_on).
@@ -37,7 +39,11 @@ where
     ///
     /// `events` is an [`EventEmitter`](crate::event::EventEmitter), for events of one type, or a [`View`], for named,
     /// filtered or mapped events. The keys are removed before listeners of normal priority run, so they never see the
-    /// old values. A load that is in flight when its key is invalidated is not cached.
+    /// old values, even on a concurrent emitter. A load that is in flight when its key is
+    /// invalidated is not cached.
+    ///
+    /// If an emit is cancelled before it gets here, the keys are still removed, unless a handler
+    /// has stopped the event. A cancelled emit can therefore remove a value needlessly.
     ///
     /// If one cache loads from another, call this method on the inner cache first. Otherwise, a
     /// read can copy the old value back into the outer cache. If you [pipe](View::pipe) events,
@@ -87,14 +93,8 @@ where
     {
         let cache = Arc::downgrade(self);
         let which = Arc::new(which);
-        let own = Arc::new(OnceLock::<Listener>::new());
-        let known = Arc::clone(&own);
-        let listener = events.into().on_with(Priority::HIGH, async move |event: &T| {
-            let Some(cache) = cache.upgrade() else {
-                // The cache has been dropped, so unregister this listener.
-                drop(known.get().map(Listener::off));
-                return;
-            };
+        let listener = events.into().on_invalidation(async move |event: &T| {
+            let Some(cache) = cache.upgrade() else { return };
             match which(event) {
                 Invalidate::Nothing => {}
                 Invalidate::All => cache.clear(),
@@ -105,6 +105,36 @@ where
                 }
             }
         });
-        own.get_or_init(|| listener).clone()
+        self.event_listeners.add(listener.clone());
+        listener
+    }
+}
+
+/// The listeners of a cache's `invalidate_on` calls, which are removed when the cache is dropped.
+#[derive(Default)]
+pub(in crate::cache) struct EventListeners(Mutex<Vec<Listener>>);
+
+impl EventListeners {
+    pub(in crate::cache) fn add(&self, listener: Listener) {
+        let mut all = lock(&self.0);
+        if all.len() == all.capacity() {
+            // Forget removed listeners before growing. Checking one can drop its handler, which is
+            // user code, so do it outside the lock.
+            let mut kept = mem::take(&mut *all);
+            drop(all);
+            kept.retain(Listener::is_listening);
+
+            all = lock(&self.0);
+            all.reserve(2 * kept.len());
+            all.append(&mut kept);
+        }
+        all.push(listener);
+    }
+}
+
+impl Drop for EventListeners {
+    fn drop(&mut self) {
+        let all = mem::take(&mut *lock(&self.0));
+        all.iter().for_each(|listener| drop(listener.off()));
     }
 }

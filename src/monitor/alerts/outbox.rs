@@ -35,7 +35,7 @@ pub(crate) struct Outbox {
 impl Outbox {
     pub(crate) fn new() -> Result<Self, ConfigError> {
         Ok(Self {
-            queue: Queue::new(Overflow::DropOldest(1_024))?,
+            queue: Queue::new(Overflow::DropOldest(1_024))?.discard_on_drop(),
             failed: AtomicU64::new(0),
             handler_thread: Mutex::new(None),
             ended: CancellationToken::new(),

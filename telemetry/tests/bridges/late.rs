@@ -141,7 +141,7 @@ fn metrics_of_new_components(rt: &Sim) -> BTreeSet<String> {
     watch(&registry, RunTotals::new());
     watch(&registry, None::<Progress>); // As in the guide, until the first report.
     watch(&registry, (BatcherStats::default(), FaultNodeStats::default()));
-    watch(&registry, (event::EmitterStats::default(), event::BatchStats::default()));
+    watch(&registry, (event::EmitterStats::default(), event::BufferedStats::default()));
     watch(&registry, (event::TopicsStats::default(), event::SubscriberStats::default()));
     watch(&registry, (executor::ExecutorStats::default(), queue::QueueStats::default()));
     watch(&registry, (keyed::DebouncerStats::default(), pipeline::BrokerStats::default()));

@@ -95,7 +95,6 @@ const OTHERS: &[(&str, &str)] = &[
     ("monitor::Histogram::new", "bounds"),
     ("cache::TtlCacheBuilder::build", "capacity"),
     ("cache::TtlCacheBuilder::build_with_hasher", "capacity"),
-    ("event::Batched::on", "size"),
     ("limit::AdaptiveConcurrency::new", "start"),
     ("policy::RetryBudgetBuilder::build", "ratio"),
     ("policy::RetryBuilder::first_delay", "first"),

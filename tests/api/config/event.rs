@@ -1,5 +1,5 @@
 use mtaio::EventEmitter;
-use mtaio::event::{Event, Pattern, SharedEvent, Topics};
+use mtaio::event::{Event, Pattern, Topics};
 use mtaio::observable::{Observable, ObservableMap};
 use mtaio::queue::{LifoQueue, Overflow, PriorityQueue, Queue};
 use mtaio_sim::Sim;
@@ -47,13 +47,6 @@ pub(crate) fn refuse(rt: &Sim, table: &mut Table) {
     table.each("event::View::stream", "overflow", NO_ROOM, ROOM, |room| view.stream(room));
     table.each("event::View::subscribe_buffered", "overflow", NO_ROOM, ROOM, |room| {
         view.subscribe_buffered(rt, room, async |_: &Login| {})
-    });
-    let batch = async |_: &[SharedEvent<Login>]| {};
-    table.each("event::View::batch", "size", [0_usize], SOME, |n| view.batch(n).on(rt, batch));
-    table.each("event::Batched::on", "size", [0_usize], SOME, |n| view.batch(n).on(rt, batch));
-    table.period("event::Batched::within", "within", |d| view.batch(9).within(d).on(rt, batch));
-    table.each("event::Batched::buffer", "buffer", NO_ROOM, ROOM, |room| {
-        view.batch(9).buffer(room).on(rt, batch)
     });
 
     let topics = Topics::<u32>::new();

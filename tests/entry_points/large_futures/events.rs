@@ -1,7 +1,7 @@
 //! Event handlers of every kind.
 
 use mtaio::EventEmitter;
-use mtaio::event::{AnyEvent, Event, SharedEvent};
+use mtaio::event::{AnyEvent, Event};
 use mtaio::monitor::{Alert, Monitor, Severity};
 use mtaio::queue::Overflow;
 use mtaio_test::on_a_small_stack;
@@ -39,17 +39,6 @@ async fn buffered_handler(rt: Tokio) {
     logins.shutdown(MINUTE).await.unwrap();
 }
 
-async fn batch_handler(rt: Tokio) {
-    let emitter = EventEmitter::new();
-    let handler = |_: &[SharedEvent<Login>]| large(());
-    let batches = emitter.of::<Login>().batch(2).on(&rt, handler).unwrap();
-    for _ in 0..3 {
-        emitter.emit(Login).await;
-    }
-    batches.shutdown(MINUTE).await.unwrap();
-    assert_eq!(runs(), 2);
-}
-
 async fn alert_handler(rt: Tokio) {
     let monitor = Monitor::builder(&rt).without_system().on_alert(|_: &Alert| large(()));
     let monitor = monitor.start().unwrap();
@@ -57,4 +46,4 @@ async fn alert_handler(rt: Tokio) {
     monitor.delivered().await;
 }
 
-on_a_small_stack!(handlers, replayed_handler, buffered_handler, batch_handler, alert_handler,);
+on_a_small_stack!(handlers, replayed_handler, buffered_handler, alert_handler,);

@@ -1,8 +1,8 @@
 //! Events and messages that a buffer or a cancelled emit loses are logged and counted.
 
 use futures::{FutureExt, StreamExt as _, stream};
-use mtaio::event::{SharedEvent, Topics};
-use mtaio::queue::Overflow;
+use mtaio::event::Topics;
+use mtaio::queue::{Overflow, PriorityQueue, Queue};
 use mtaio::{EventEmitter, RuntimeExt, StreamExt};
 use mtaio_sim::Sim;
 use mtaio_test::ms;
@@ -14,6 +14,9 @@ const UNREAD: &str = "WARN [] a subscriber was dropped with unread events: read 
                       end, or await its shutdown";
 const CANCELLED: &str = "WARN [] an emit was cancelled before all handlers had finished";
 const MISSED: &str = "WARN [] a full subscriber missed items: use Overflow::Block to lose none";
+const LEFT: &str =
+    "WARN [] a queue was dropped with unread items: close it, and read it to the end";
+const HUNG: &str = "WARN [] a buffered subscriber's call has run for five minutes and may be hung";
 
 async fn emit(emitter: &EventEmitter, name: &'static str, count: u32) {
     for number in 0..count {
@@ -45,23 +48,19 @@ fn many_full_streams_neither_flood_the_log_nor_hide_another_event() {
 }
 
 #[test]
-fn batches_and_buffered_subscriptions_log_what_they_drop() {
+fn buffered_subscriptions_log_what_they_drop() {
     let (lines, _) = logged(async |rt: Sim| {
         let emitter = EventEmitter::new();
-        let batches = emitter.named::<u32>("batched").batch(1).buffer(Overflow::DropNewest(2));
-        batches.on(&rt, async |_: &[SharedEvent<u32>]| {}).unwrap();
         let buffered = emitter.named::<u32>("buffered");
         let _guard =
             buffered.subscribe_buffered(&rt, Overflow::DropOldest(2), async |_: &u32| {}).unwrap();
 
-        // Neither task runs before the sleep.
-        emit(&emitter, "batched", 3).await;
+        // The task doesn't run before the sleep.
         emit(&emitter, "buffered", 3).await;
         rt.sleep(ms(1)).await;
-        assert_eq!(emitter.stats().overflowed, 2);
+        assert_eq!(emitter.stats().overflowed, 1);
     });
-    let line = |event| format!("{OVERFLOWED} event=\"{event}\" dropped=1");
-    assert_eq!(lines, ["batched", "buffered"].map(line));
+    assert_eq!(lines, [format!("{OVERFLOWED} event=\"buffered\" dropped=1")]);
 }
 
 #[test]
@@ -147,4 +146,38 @@ fn a_broadcast_logs_the_items_that_a_slow_copy_misses() {
     let missed = starting_with(&lines, MISSED);
     assert!((5..=7).contains(&missed.len()), "{lines:#?}");
     assert!(missed.iter().all(|fields| fields.starts_with("source=\"broadcast\"")), "{lines:#?}");
+}
+
+#[test]
+fn a_queue_that_is_dropped_with_items_is_logged() {
+    let (lines, _) = logged(async |_| {
+        let orders = Queue::bounded(500).unwrap();
+        (0..499).for_each(|order| assert!(orders.try_put(order).is_ok()));
+        drop(orders);
+        PriorityQueue::unbounded().try_put(1, "ticket").unwrap();
+
+        // None of these loses anything.
+        drop(Queue::<u32>::unbounded());
+        Queue::unbounded().discard_on_drop().try_put(1).unwrap();
+        Queue::new(Overflow::Latest).unwrap().try_put(1).unwrap();
+        drop(stream::iter(0..9).group_by(|number| number % 2, 9).unwrap().next().await);
+    });
+    let expected = ["kind=\"Queue\" items=499", "kind=\"PriorityQueue\" items=1"];
+    assert_eq!(lines, expected.map(|fields| format!("{LEFT} {fields}")));
+}
+
+#[test]
+fn a_buffered_subscriber_that_hangs_is_logged_once() {
+    let (lines, _) = logged(async |rt: Sim| {
+        let emitter = EventEmitter::new();
+        let clock = rt.clone();
+        let handler = async move |minutes: &u64| clock.sleep(ms(minutes * 60_000)).await;
+        let mails = emitter.named("mail").subscribe_buffered(&rt, Overflow::Block(9), handler);
+
+        for minutes in [4, 4, 60, 0_u64] {
+            emitter.emit_named("mail", minutes).await;
+        }
+        mails.unwrap().shutdown(ms(70 * 60_000)).await.unwrap();
+    });
+    assert_eq!(lines, [format!("{HUNG} event=\"mail\" waiting=1")]);
 }

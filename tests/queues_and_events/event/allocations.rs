@@ -7,8 +7,11 @@ use std::sync::{Arc, Mutex};
 use std::task::Poll;
 
 use allocation_counter::measure;
-use mtaio::event::{AnyEvent, EventEmitter};
+use mtaio::cache::{Invalidate, TtlCache};
+use mtaio::event::{AnyEvent, EventEmitter, Topics};
+use mtaio::queue::Overflow;
 use mtaio_runtime::Coop;
+use mtaio_sim::Sim;
 use mtaio_test::{Held, Wakes, poll_with};
 
 use crate::event::journal::{Number, Text};
@@ -167,4 +170,49 @@ fn a_handler_is_dropped_with_its_listener_after_overlapping_emits() {
 
     now(listener.off(), &Wakes::new());
     assert!(was_dropped());
+}
+
+#[test]
+fn caches_that_are_dropped_leave_nothing_in_the_emitter() {
+    Sim::run(0, |rt| async move {
+        let emitter = EventEmitter::new();
+        let session = || {
+            let cache = Arc::new(TtlCache::<u32, u32>::builder(10).build(&rt).unwrap());
+            cache.invalidate_on(emitter.named::<u32>("changed"), |_| Invalidate::All);
+        };
+        session();
+
+        let measured = measure(|| (0..1_000).for_each(|_| session()));
+        assert!(measured.bytes_current < 5_000, "{measured:?}");
+    });
+}
+
+#[test]
+fn invalidations_that_are_removed_leave_nothing_in_the_cache() {
+    Sim::run(0, |rt| async move {
+        let emitter = EventEmitter::new();
+        let cache = Arc::new(TtlCache::<u32, u32>::builder(10).build(&rt).unwrap());
+        let session = || cache.invalidate_on(emitter.named::<u32>("changed"), |_| Invalidate::All);
+
+        let measured = measure(|| (0..1_000).for_each(|_| drop(session().guarded())));
+        assert!(measured.bytes_current < 5_000, "{measured:?}");
+    });
+}
+
+#[test]
+fn subscribers_that_are_dropped_leave_nothing_of_their_patterns() {
+    let topics = Topics::<u32>::new();
+    let subscribe = |room| topics.subscribe(&format!("room.{room}.*.#"), Overflow::Latest).unwrap();
+    let _lasting = subscribe(0);
+
+    let measured = measure(|| drop(Vec::from_iter((0..10_000).map(subscribe))));
+    assert!(measured.bytes_current < 20_000, "{measured:?}");
+}
+
+#[test]
+fn dropping_a_clone_of_a_closed_emitter_visits_no_listeners() {
+    let emitter = EventEmitter::new();
+    emitter.named::<u32>("order").on(async |_: &u32| {});
+    emitter.close();
+    assert_eq!(measure(|| drop(emitter.clone())).count_total, 0);
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use futures::future::join_all;
 use mtaio::event::{BufferedSubscription, EventEmitter, Flow};
-use mtaio::queue::{Overflow, Queue};
+use mtaio::queue::{BatchWriter, Overflow, Queue};
 use mtaio::time::Deadline;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_test::{
@@ -30,7 +30,12 @@ on_every_runtime!(
     concurrent_publishers_keep_their_order_and_every_event_is_counted,
 );
 
-in_virtual_time!(seeds = 20; the_buffer_matches_a_model, a_stuck_shutdown_ends_at_its_limit);
+in_virtual_time!(
+    seeds = 20;
+    the_buffer_matches_a_model,
+    a_stuck_shutdown_ends_at_its_limit,
+    a_handler_that_feeds_a_writer_loses_nothing_in_an_outage,
+);
 
 /// The events that a handler has started on.
 type Seen = Arc<Queue<u32>>;
@@ -276,7 +281,6 @@ async fn the_buffer_matches_a_model<R: Runtime>(rt: R) {
                 let outcome = if below(&rt, 3) == 0 { Err("no") } else { Ok(()) };
                 outcomes.try_put(outcome).unwrap();
                 is_running = false;
-                expected.batches += 1;
                 expected.events += 1;
                 expected.failed += u64::from(outcome.is_err());
             } else {
@@ -312,6 +316,30 @@ async fn a_stuck_shutdown_ends_at_its_limit<R: Runtime>(rt: R) {
 
     assert_eq!(Arc::strong_count(&seen), 1, "the handler should be dropped");
     assert!(seen.is_empty(), "the buffered event should not be handled");
+}
+
+async fn a_handler_that_feeds_a_writer_loses_nothing_in_an_outage<R: Runtime>(rt: R) {
+    let seen = seen();
+    let (sink, clock) = (Arc::clone(&seen), rt.clone());
+    let outage = rt.now() + ms(1_000)..rt.now() + ms(6_000);
+    let insert = async move |numbers: Vec<u32>| {
+        if outage.contains(&clock.now()) {
+            return Err("the database is down");
+        }
+        numbers.into_iter().for_each(|number| assert!(sink.try_put(number).is_ok()));
+        Ok(())
+    };
+    let writer = BatchWriter::builder(&rt, 100).build(insert, |_| false).unwrap();
+    let emitter = EventEmitter::new();
+    let rows = writer.clone();
+    emitter.on(async move |number: &Number| rows.put(number.0).await);
+
+    for number in 0..3_000 {
+        assert!(emitter.emit(Number(number)).await.is_ok());
+        rt.sleep(ms(10)).await;
+    }
+    writer.shutdown(LONG).await.unwrap();
+    assert_eq!(all(&seen), Vec::from_iter(0..3_000));
 }
 
 #[test]

@@ -3,10 +3,10 @@
 use std::pin::pin;
 
 use futures_util::StreamExt;
-use mtaio::event::{EventEmitter, EventStream, SharedEvent};
+use mtaio::event::{EventEmitter, EventStream};
 use mtaio::queue::Overflow;
 use mtaio::{Runtime, RuntimeExt};
-use mtaio_test::{eventually, on_every_runtime, poll_once};
+use mtaio_test::{Gate, eventually, on_every_runtime, poll_once};
 
 use crate::event::journal::{Journal, Number};
 
@@ -15,6 +15,7 @@ on_every_runtime!(
     readers_get_the_buffered_events_and_then_end,
     a_later_emit_runs_its_handlers_but_reports_a_failure,
     an_emit_that_waits_for_room_reports_a_failure,
+    an_emit_that_is_in_an_earlier_handler_reports_a_failure,
     a_stream_that_is_created_afterwards_has_ended,
     the_end_flows_through_two_stages,
     a_pipe_ends_its_target_only_if_nothing_else_keeps_it_open,
@@ -33,7 +34,6 @@ async fn readers_get_the_buffered_events_and_then_end<R: Runtime>(rt: R) {
     let all = numbers.stream(ROOM).unwrap();
     let odd = numbers.filter(|number| number.0 % 2 == 1).stream(ROOM).unwrap();
     let never = numbers.wait_for(|_| false);
-    let batches = numbers.batch(10).on(&rt, async |_: &[SharedEvent<Number>]| {}).unwrap();
     let buffered = numbers.subscribe_buffered(&rt, ROOM, async |_: &Number| {}).unwrap();
     for number in 1..=3 {
         assert!(emitter.emit(Number(number)).await.is_ok());
@@ -43,7 +43,6 @@ async fn readers_get_the_buffered_events_and_then_end<R: Runtime>(rt: R) {
     assert_eq!(read(all).await, [1, 2, 3]);
     assert_eq!(read(odd).await, [1, 3]);
     assert!(never.await.is_none());
-    eventually(&rt, "the last batch is handled", || batches.stats().events == 3).await;
     eventually(&rt, "the buffer is handled", || buffered.stats().events == 3).await;
 }
 
@@ -70,7 +69,22 @@ async fn an_emit_that_waits_for_room_reports_a_failure<R: Runtime>(_: R) {
 
     emitter.close();
     assert_eq!(read(stream).await, [1]);
-    assert_eq!(waiting.await.failed(), 1);
+    assert_eq!(waiting.await.failed(), 2, "both the stream and the emitter should report it");
+}
+
+async fn an_emit_that_is_in_an_earlier_handler_reports_a_failure<R: Runtime>(_: R) {
+    let emitter = EventEmitter::new();
+    let gate = Gate::default();
+    let shared = gate.clone();
+    emitter.on(async move |_: &Number| shared.passed().await);
+    let stream = emitter.of::<Number>().stream(ROOM).unwrap();
+    let mut emit = pin!(emitter.emit(Number(1)));
+    assert!(poll_once(&mut emit).await.is_pending());
+
+    emitter.close();
+    assert!(read(stream).await.is_empty());
+    gate.open();
+    assert_eq!(emit.await.failed(), 1);
 }
 
 async fn a_stream_that_is_created_afterwards_has_ended<R: Runtime>(_: R) {

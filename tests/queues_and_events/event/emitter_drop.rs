@@ -1,9 +1,9 @@
-//! Streams, batches and waits end when the last emitter is dropped.
+//! Streams and waits end when the last emitter is dropped.
 
 use std::sync::Arc;
 
 use futures_util::StreamExt;
-use mtaio::event::{AnyEvent, EventEmitter, SharedEvent, Topics};
+use mtaio::event::{AnyEvent, EventEmitter, Topics};
 use mtaio::queue::Overflow;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_test::{eventually, on_every_runtime, poll_once, watched};
@@ -30,8 +30,7 @@ async fn a_kept_view_does_not_keep_readers_waiting<R: Runtime>(rt: R) {
     let texts = odd.map(|number| Text(number.0.to_string()));
     let mut streams = (numbers.stream(ROOM).unwrap(), texts.stream(ROOM).unwrap());
     let (waiting, never) = (odd.wait_for(|number| number.0 > 5), all.wait_for(|_| false));
-    let batches =
-        odd.batch(10).on(&rt, async |odd: &[SharedEvent<Number>]| assert_eq!(odd.len(), 2));
+    let buffered = odd.subscribe_buffered(&rt, ROOM, async |_: &Number| {}).unwrap();
     let other = emitter.clone();
     for number in 1..=3 {
         other.emit(Number(number)).await;
@@ -48,8 +47,7 @@ async fn a_kept_view_does_not_keep_readers_waiting<R: Runtime>(rt: R) {
     assert_eq!(texts, ["1", "3"]);
     assert_eq!(last.count().await, 0);
     assert!(waiting.await.is_none() && never.await.is_none());
-    let batches = batches.unwrap();
-    eventually(&rt, "the last batch", || batches.stats().batches == 1).await;
+    eventually(&rt, "the buffer is handled", || buffered.stats().events == 2).await;
 }
 
 async fn piped_events_end_with_their_source<R: Runtime>(_rt: R) {
@@ -83,15 +81,13 @@ async fn a_view_may_be_piped_into_after_its_emitter_is_gone<R: Runtime>(_rt: R) 
     assert!(streams.0.next().await.is_none() && streams.1.next().await.is_none());
 }
 
-async fn waits_end_once_the_views_are_dropped_too<R: Runtime>(rt: R) {
+async fn waits_end_once_the_views_are_dropped_too<R: Runtime>(_: R) {
     let numbers = EventEmitter::new().of::<Number>();
     let odd = numbers.filter(|number| number.0 % 2 == 1);
     let (waiting, mut stream) = (numbers.wait_for(|_| true), odd.stream(ROOM).unwrap());
-    let batches = odd.batch(2).on(&rt, async |_: &[SharedEvent<Number>]| {}).unwrap();
     assert!(poll_once(&mut stream.next()).await.is_pending(), "a pipe should keep the stream open");
     drop((numbers, odd));
     assert!(waiting.await.is_none() && stream.next().await.is_none());
-    assert!(!batches.is_listening());
 }
 
 async fn readers_get_everything_and_end_whichever_emitter_is_last<R: Runtime>(rt: R) {

@@ -9,8 +9,8 @@
 )]
 
 mod allocations;
-mod batches;
 mod buffered;
+mod cancelling;
 mod closing;
 mod emitter_drop;
 mod emitting;

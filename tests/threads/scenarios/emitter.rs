@@ -1,6 +1,7 @@
 use std::sync::Arc;
 
 use mtaio::EventEmitter;
+use mtaio::cache::{Invalidate, TtlCache};
 use mtaio::event::Listen;
 use mtaio::queue::Latch;
 use mtaio_threads::{Counter, check, on_threads, race};
@@ -96,6 +97,25 @@ fn overlapping_emits_see_a_listener_that_was_added_during_earlier_ones() {
 
         race!(burst(), listen());
         assert_eq!(burst(), [2; 3]);
+        Ok(())
+    });
+}
+
+#[test]
+fn a_cache_removes_the_listeners_that_several_threads_have_added() {
+    check(async |rt| {
+        let events = EventEmitter::new();
+        let cache = Arc::new(TtlCache::<u32, u32>::builder(8).build(&rt)?);
+
+        on_threads([(); 2], async |()| {
+            for _ in 0..3 {
+                cache.invalidate_on(events.named::<u32>("tick"), |_| Invalidate::All);
+            }
+        });
+        assert_eq!(events.stats().listeners, 6);
+
+        drop(cache);
+        assert_eq!(events.stats().listeners, 0);
         Ok(())
     });
 }

@@ -71,8 +71,6 @@ async fn a_dropped_cache_stops_listening<R: Runtime>(rt: R) {
     let listener = cache.invalidate_on(&emitter, |_: &Cleared| Invalidate::All);
     assert_eq!(Arc::strong_count(&cache), 1);
     drop(cache);
-    assert!(listener.is_listening());
-    assert_eq!(emitter.emit(Cleared).await.failed(), 0);
     assert!(!listener.is_listening());
     assert_eq!(emitter.emit(Cleared).await.ran, 0);
 }
