@@ -34,7 +34,8 @@ async fn send_digests(rt: Tokio, notices: impl Stream<Item = Notice> + Send) -> 
         .batch(Batch::size(50).within(Duration::from_secs(600)).concurrency(16), send)
         .by_key(10_000, |notice| notice.user) // With more users, the oldest digest goes out early.
         .max_weight(100_000, |notice| notice.text.len())
-        .try_dead_letter(keep) // Its error ends the run.
+        // A digest that fails would be lost, so keep it whatever the error, even in an outage.
+        .try_dead_letter(keep, |_| true) // An error of `keep` ends the run.
         .build()?;
     // The notices can't be read again, so a failure must not drop the other users' digests.
     digests.run(&rt, notices).finish_after_failure().await.into_result().flatten_err().map(drop)

@@ -45,8 +45,9 @@ async fn ship(rt: &impl Runtime, lines: impl Stream<Item = Line> + Send) -> anyh
     let shipper = pipeline::<anyhow::Error>()
         .batch(Batch::size(500).within(Duration::from_millis(500)).concurrency(16), write)
         .by_key(100, |line| line.tenant)
+        // One tenant's outage must not end the run for all, so this skips every error.
         // A skipped batch is lost, even after a brief throttle.
-        .skip() // Or keep the batch with `try_dead_letter`.
+        .skip(|_| true) // Or keep the batch with `try_dead_letter`.
         .build()?;
     let report = shipper.run(rt, lines).finish_after_failure().await;
     Ok(report.into_result().flatten_err()?.skipped) // The number of lost lines.

@@ -84,7 +84,7 @@ async fn main() -> anyhow::Result<()> {
     let per_customer = Parallel::by_key(16, |order: &Order| order.customer.clone());
     let billing = pipeline::<anyhow::Error>()
         .then(decode)
-        .skip() // Dead-letters malformed entries. Errors in other stages are retried.
+        .skip(|_| true) // Dead-letters malformed entries. Errors in other stages are retried.
         .then(admit)
         .map_async(per_customer.lookahead(500), try_bill)
         .build()?;

@@ -8,9 +8,9 @@
 // already written can be sent again, so deduplicate them by `id`. A tenant whose requests hang can
 // block the other tenants, unless you add a breaker per tenant.
 //
-// `set_aside` receives each line that has failed. If it succeeds, the entry also becomes a dead
-// letter of the group, but only `set_aside` gets its error. If it fails, the entry is retried, up
-// to `max_attempts`. Omit it if the group's dead letters are all you need.
+// `set_aside` receives each line that the endpoint rejects. If it succeeds, the entry also becomes
+// a dead letter of the group, but only `set_aside` gets its error. If it fails, the entry is
+// retried, up to `max_attempts`. Omit it if the group's dead letters are all you need.
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -32,12 +32,13 @@ struct Line {
 async fn ship(rt: &impl Runtime, logs: &Consumer, stop: &CancellationToken) -> anyhow::Result<()> {
     let shipper = pipeline::<anyhow::Error>()
         .then(decode)
-        .skip()
+        .skip(|_| true) // A retry can't fix a malformed entry.
         .batch_each(Batch::size(500).within(Duration::from_secs(1)).concurrency(8), write)
         .max_weight(5_000_000, |line| line.text.len())
         .by_key(100, |line| line.tenant.clone())
         .retry(rt, Retry::builder().unless_permanent().build()?)
-        .try_dead_letter(set_aside)
+        // After any other error, the line stays pending, and is retried later.
+        .try_dead_letter(set_aside, |error| error.is::<GiveUp>())
         .build()?;
 
     let run = shipper.serve(rt, logs).until(stop).drain_within(Duration::from_secs(8));
@@ -70,12 +71,8 @@ async fn post(lines: &[Line]) -> anyhow::Result<Vec<u16>> {
 
 async fn set_aside(letter: Letter<Line, anyhow::Error>) -> anyhow::Result<()> {
     let Line { id, tenant, text } = letter.item;
-    match letter.error {
-        Some(error) if error.is::<GiveUp>() => {
-            Ok(writeln!(io::stderr(), "{id}: {error}: {tenant:?} {text:?}")?) // Your archive.
-        }
-        // The line itself wasn't rejected, so fail it. It stays pending, and is retried later.
-        Some(error) => Err(error),
-        None => Err(anyhow!("the call panicked, or returned the wrong number of results")),
-    }
+    let Some(error) = letter.error else {
+        return Err(anyhow!("the call panicked, or returned the wrong number of results"));
+    };
+    Ok(writeln!(io::stderr(), "{id}: {error}: {tenant:?} {text:?}")?) // Your archive.
 }

@@ -76,7 +76,7 @@ fn lost_outputs_are_a_problem() {
         let import = pipeline::<String>()
             .flat_map(|chunks: u64| 0..chunks)
             .then(async |chunk: u64| if chunk == 0 { Ok(()) } else { Err("refused") })
-            .skip()
+            .skip(|_| true)
             .build()
             .unwrap();
         registry.watch_pipeline("import", &import).unwrap();

@@ -385,7 +385,7 @@ fn pipeline_metrics() {
         let totals = RunTotals::new();
         let numbers = pipeline::<String>()
             .then(async |word: &'static str| word.parse::<u64>().map_err(|error| error.to_string()))
-            .skip()
+            .skip(|_| true)
             .filter(|number: &u64| number % 2 == 1)
             .build()
             .unwrap();

@@ -2,17 +2,22 @@
 
 use std::future::Future;
 
-use super::on_error::{Fail, Letter, Skip};
+use super::on_error::{Fail, Letter, Skip, Tolerate};
 use crate::callback::Callback;
 use crate::contain::Contained;
 use crate::pipeline::error::Fault;
 use crate::pipeline::flow::context::{End, Place, RunContext};
+use crate::pipeline::flow::dispose::dispose;
 use crate::pipeline::flow::ticket::Ticket;
 
-/// Items that fail are passed to a fallible function, with their errors. See
+/// Invalid items are passed to a fallible function, with their errors. See
 /// [`Builder::try_dead_letter`](crate::pipeline::Builder::try_dead_letter).
 #[derive(Clone, Copy, Debug)]
-pub struct TryDeadLetter<F>(pub(crate) F);
+pub struct TryDeadLetter<F, IsInvalid> {
+    pub(crate) sink: F,
+    /// The failures that become dead letters.
+    pub(crate) invalid: Skip<IsInvalid>,
+}
 
 /// The error handling of a stage: [`Fail`], [`Skip`] or [`TryDeadLetter`]. The handling itself can
 /// fail with the pipeline's error type `E`.
@@ -73,7 +78,10 @@ impl<In, Err: Send, E> Recover<In, Err, E> for Fail {
     }
 }
 
-impl<In, Err: Send, E> Recover<In, Err, E> for Skip {
+impl<In, Err: Send, E, IsInvalid> Recover<In, Err, E> for Skip<IsInvalid>
+where
+    IsInvalid: Fn(&Err) -> bool + Send + Sync,
+{
     type Saved = ();
 
     const SAVES: bool = false;
@@ -83,12 +91,13 @@ impl<In, Err: Send, E> Recover<In, Err, E> for Skip {
     }
 
     async fn recover(&self, _saved: Option<()>, fault: Fault<Err>) -> Recovery<Err, E> {
-        Recovery::Skipped(fault)
+        if self.tolerates(&fault) { Recovery::Skipped(fault) } else { Recovery::Failed(fault) }
     }
 }
 
-impl<In, Err, E, F, SinkErr> Recover<In, Err, E> for TryDeadLetter<F>
+impl<In, Err, E, F, IsInvalid, SinkErr> Recover<In, Err, E> for TryDeadLetter<F, IsInvalid>
 where
+    IsInvalid: Fn(&Err) -> bool + Send + Sync,
     F: Callback<Letter<In, Err>, Output = Result<(), SinkErr>, Future: Send> + Send + Sync,
     In: Clone + Send,
     Err: Send,
@@ -104,9 +113,13 @@ where
 
     async fn recover(&self, item: Option<In>, fault: Fault<Err>) -> Recovery<Err, E> {
         let Some(item) = item else { return Recovery::Failed(fault) };
+        if !self.invalid.tolerates(&fault) {
+            dispose(item);
+            return Recovery::Failed(fault);
+        }
         let letter = Letter::new(item, fault);
 
-        let storing = async move { self.0.clone().call(letter).await.map_err(Into::into) };
+        let storing = async move { self.sink.clone().call(letter).await.map_err(Into::into) };
         match Contained::new(storing).await {
             Ok(Ok(())) => Recovery::DeadLettered,
             Ok(Err(error)) => Recovery::SinkFailed(error),

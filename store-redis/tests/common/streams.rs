@@ -68,7 +68,7 @@ async fn bill<R: Runtime>(
     };
     let billing = pipeline::<AnyError>()
         .then(decode)
-        .skip()
+        .skip(|_| true)
         .map_async(Parallel::by_key(4, |order: &Order| order.0.clone()), bill)
         .build()
         .expect("valid settings");

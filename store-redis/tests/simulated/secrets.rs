@@ -80,7 +80,7 @@ async fn use_all(rt: &Host, search: &Search, node: &RedisNode) -> anyhow::Result
         texts.debug(&entry);
         std::future::ready(entry.text("missing").map(drop))
     };
-    let billing = pipeline::<anyhow::Error>().then(reject).skip().build()?;
+    let billing = pipeline::<anyhow::Error>().then(reject).skip(|_| true).build()?;
     let stop = CancellationToken::new();
     stop.cancel_on(rt, rt.sleep(ms(3_000)));
     search.texts().debug(&billing.serve(rt, &consumer).until(&stop).await);

@@ -27,7 +27,7 @@ where
     let orders = orders.build(host).unwrap();
     let serving = host.spawn(async move {
         let work = move |entry: Entry| work(entry);
-        let billing = pipeline::<String>().map_async(Parallel::unordered(1), work).skip();
+        let billing = pipeline::<String>().map_async(Parallel::unordered(1), work).skip(|_| true);
         billing.build().unwrap().serve(&rt, &orders).until(&stop).await
     });
     serving.detach();

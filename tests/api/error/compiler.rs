@@ -87,7 +87,7 @@ fn an_async_closure_runs_a_breaker_in_a_retry_or_a_hedge() {
 fn process_many_takes_collected_items() {
     let numbers = spawned(|rt| async move {
         let parse = async |row: String| anyhow::Ok(row.parse::<u32>()?);
-        let stages = pipeline::<anyhow::Error>().then(parse).skip().build().unwrap();
+        let stages = pipeline::<anyhow::Error>().then(parse).skip(|_| true).build().unwrap();
         let opened: BoxOpened<String, u32, anyhow::Error, Maybe> =
             stages.boxed().open(&rt).await.unwrap();
 

@@ -29,14 +29,16 @@ fn fail_each(_: Vec<u32>) -> impl Future<Output = Vec<anyhow::Result<()>>> {
 }
 
 async fn retried_stage_with_a_sink(rt: Tokio) {
-    let stages =
-        pipeline::<Error>().then(fail).retry(&rt, Retry::default()).try_dead_letter(succeed);
+    let stages = pipeline::<Error>()
+        .then(fail)
+        .retry(&rt, Retry::default())
+        .try_dead_letter(succeed, |_| true);
     assert_eq!(stages.build().unwrap().run(&rt, stream::iter([1])).await.dead_lettered, 1);
 }
 
 async fn concurrent_stage(rt: Tokio) {
     let stages = pipeline::<Error>().map_async(Parallel::ordered(2), fail);
-    let stages = stages.retry(&rt, Retry::default()).try_dead_letter(succeed);
+    let stages = stages.retry(&rt, Retry::default()).try_dead_letter(succeed, |_| true);
     assert_eq!(stages.build().unwrap().run(&rt, stream::iter([1])).await.dead_lettered, 1);
 }
 
@@ -59,19 +61,21 @@ async fn several_stages(rt: Tokio) {
 }
 
 async fn batch_each(rt: Tokio) {
-    let stages = pipeline::<Error>().batch_each(Batch::size(1), fail_each).try_dead_letter(succeed);
+    let stages = pipeline::<Error>()
+        .batch_each(Batch::size(1), fail_each)
+        .try_dead_letter(succeed, |_| true);
     assert_eq!(stages.build().unwrap().run(&rt, stream::iter([1])).await.dead_lettered, 1);
 }
 
 async fn retried_batch_each(rt: Tokio) {
     let stages = pipeline::<Error>().batch_each(Batch::size(1), fail_each);
-    let stages = stages.retry(&rt, Retry::default()).try_dead_letter(succeed);
+    let stages = stages.retry(&rt, Retry::default()).try_dead_letter(succeed, |_| true);
     assert_eq!(stages.build().unwrap().run(&rt, stream::iter([1])).await.dead_lettered, 1);
 }
 
 async fn concurrent_batch_each(rt: Tokio) {
     let stages = pipeline::<Error>().batch_each(Batch::size(1).concurrency(2), fail_each);
-    let stages = stages.retry(&rt, Retry::default()).try_dead_letter(succeed);
+    let stages = stages.retry(&rt, Retry::default()).try_dead_letter(succeed, |_| true);
     assert_eq!(stages.build().unwrap().run(&rt, stream::iter([1])).await.dead_lettered, 1);
 }
 

@@ -33,7 +33,7 @@ async fn import(rt: &Sim, policy: Policy<anyhow::Error>) -> RunReport<anyhow::Er
     let store = async move |_: u32| policy.run(insert.clone()).await.flatten_err();
 
     let import = pipeline::<anyhow::Error>().map_async(Parallel::unordered(32), store);
-    import.named("store").skip().build().unwrap().run(rt, stream::iter(0..2_000)).await
+    import.named("store").skip(|_| true).build().unwrap().run(rt, stream::iter(0..2_000)).await
 }
 
 #[test]
@@ -90,9 +90,10 @@ fn each_run_warns_of_a_hundred_skips_in_a_row_in_any_kind_of_stage() {
         let (lines, _) = logged(async |rt: Sim| {
             let start = pipeline::<anyhow::Error>;
             let check_each = async |rows: Vec<u32>| Vec::from_iter(rows.into_iter().map(check));
-            let plain = start().then(async |row| check(row)).skip().build().unwrap();
-            let each = start().batch_each(Batch::size(30), check_each).skip().build().unwrap();
-            let transform = start().transform(Check).skip().build().unwrap();
+            let plain = start().then(async |row| check(row)).skip(|_| true).build().unwrap();
+            let each =
+                start().batch_each(Batch::size(30), check_each).skip(|_| true).build().unwrap();
+            let transform = start().transform(Check).skip(|_| true).build().unwrap();
 
             let rows = || stream::iter((0..1_000).step_by(step));
             for _ in 0..2 {
@@ -110,10 +111,10 @@ fn a_skipped_batch_counts_as_its_items_and_dead_letters_do_not_count() {
     let (lines, _) = logged(async |rt: Sim| {
         let insert = async |rows: Vec<u32>| check(rows[0]);
         let start = || pipeline::<anyhow::Error>().batch(Batch::size(60), insert).named("insert");
-        let skipping = start().skip().build().unwrap();
+        let skipping = start().skip(|_| true).build().unwrap();
         assert_eq!(skipping.run(&rt, stream::iter(0..600)).await.skipped, 600);
 
-        let keeping = start().try_dead_letter(async |_| anyhow::Ok(())).build().unwrap();
+        let keeping = start().try_dead_letter(async |_| anyhow::Ok(()), |_| true).build().unwrap();
         assert_eq!(keeping.run(&rt, stream::iter(0..600)).await.dead_lettered, 600);
     });
     assert_eq!(skip_warnings(&lines), ["stage=\"insert\" skipped=120"]);
@@ -154,11 +155,14 @@ fn wait_for_breaker_warns_once_outside_a_policy() {
         wrapped(1).await.unwrap_err();
 
         let stage = pipeline::<anyhow::Error>().then(async |row| check(row)).retry(&rt, retry());
-        assert_eq!(stage.skip().build().unwrap().run(&rt, stream::iter(0..9)).await.skipped, 9);
+        assert_eq!(
+            stage.skip(|_| true).build().unwrap().run(&rt, stream::iter(0..9)).await.skipped,
+            9
+        );
 
         let check_each = async |rows: Vec<u32>| Vec::from_iter(rows.into_iter().map(check));
         let each = pipeline::<anyhow::Error>().batch_each(Batch::size(3), check_each);
-        let each = each.retry(&rt, retry()).skip().build().unwrap();
+        let each = each.retry(&rt, retry()).skip(|_| true).build().unwrap();
         assert_eq!(each.run(&rt, stream::iter(0..9)).await.skipped, 9);
     });
     assert_eq!(ignored_warnings(&lines), 4);

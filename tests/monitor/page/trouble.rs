@@ -127,7 +127,7 @@ async fn run(rt: Sim) -> Seen {
     registry.watch("import", move || watched.clone()).unwrap();
     let import = pipeline::<String>()
         .then(async |row: u32| if row < 40 { Err("no number".to_owned()) } else { Ok(row) })
-        .try_dead_letter(async |_letter| Ok::<_, String>(()))
+        .try_dead_letter(async |_letter| Ok::<_, String>(()), |_| true)
         .build()
         .unwrap();
 

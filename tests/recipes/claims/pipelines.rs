@@ -15,7 +15,7 @@ fn a_run_is_complete_even_if_every_item_became_a_dead_letter() {
     Sim::run(0, async |rt| {
         let import = pipeline::<anyhow::Error>()
             .then(async |_: u32| Err::<(), _>(anyhow::anyhow!("connection refused")))
-            .try_dead_letter(async |_: Letter<u32, anyhow::Error>| anyhow::Ok(()))
+            .try_dead_letter(async |_: Letter<u32, anyhow::Error>| anyhow::Ok(()), |_| true)
             .build()
             .unwrap();
 
@@ -57,7 +57,7 @@ fn a_retry_after_for_each_item_of_a_batch_delays_its_retry() {
         };
         let retry = Retry::builder().unless_permanent().build().unwrap();
         let stages = pipeline::<anyhow::Error>().batch_each(Batch::size(5), throttled);
-        let stages = stages.retry(&rt, retry).skip().build().unwrap();
+        let stages = stages.retry(&rt, retry).skip(|_| true).build().unwrap();
 
         let start = rt.now();
         assert_eq!(stages.run(&rt, stream::iter(0..5)).await.skipped, 5);

@@ -61,7 +61,7 @@ pub(super) fn task_that_succeeds_after_retries(service: &Service) -> Result<()> 
 /// Its only stage skips the items that fail.
 pub(super) fn import(service: &Service, fault: Fault) -> Result<()> {
     let store = service.dependency(fault);
-    let import = pipeline::<anyhow::Error>().then(move |(): ()| store()).skip().build()?;
+    let import = pipeline::<anyhow::Error>().then(move |(): ()| store()).skip(|_| true).build()?;
     service.registry.watch_pipeline("import", &import)?;
 
     let rt = service.rt.clone();

@@ -88,7 +88,8 @@ fn the_panic_of_a_batch_counts_once_for_all_of_its_items() {
     let report = after_deadlock(async |rt| {
         let store = async |_: Vec<u32>| -> Vec<anyhow::Result<()>> { panic!("on purpose") };
         let batch = Batch::size(5).concurrency(1);
-        let import = pipeline::<anyhow::Error>().batch_each(batch, store).skip().build().unwrap();
+        let import =
+            pipeline::<anyhow::Error>().batch_each(batch, store).skip(|_| true).build().unwrap();
         assert_eq!(import.run(rt, stream::iter(0..5)).await.skipped, 5);
     });
     assert!(report.starts_with("  earlier panics that were caught (1):"), "{report}");

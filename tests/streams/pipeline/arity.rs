@@ -27,7 +27,7 @@ async fn process_returns_the_output_of_one_item<R: Runtime>(rt: R) {
 
     let maybe = pipeline::<String>()
         .then(Validation)
-        .skip()
+        .skip(|_| true)
         .filter(|n| n % 2 == 0)
         .map_async(Parallel::ordered(2), async |n: i32| Ok::<_, String>(n + 1))
         .build()

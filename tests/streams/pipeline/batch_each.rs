@@ -24,7 +24,7 @@ async fn double(batch: Vec<u32>) -> Vec<Result<u32, String>> {
 
 async fn each_item_has_its_own_result<R: Runtime>(rt: R) {
     let begin = || pipeline::<String>().batch_each(Batch::size(4), double);
-    let skip = begin().skip().map(|n: u32| n + 1).build().expect("valid settings");
+    let skip = begin().skip(|_| true).map(|n: u32| n + 1).build().expect("valid settings");
     let (out, report) = skip.run(&rt, stream::iter(0..10)).collect().await;
     assert_eq!(out, [1, 5, 9, 13, 17]);
     assert_conserved(&report);
@@ -38,7 +38,7 @@ async fn each_item_has_its_own_result<R: Runtime>(rt: R) {
         sent.lock().expect("the lock should not be poisoned").push((letter.item, letter.error));
         Ok::<_, String>(())
     };
-    let lettered = begin().try_dead_letter(sink).build().expect("valid settings");
+    let lettered = begin().try_dead_letter(sink, |_| true).build().expect("valid settings");
     let (out, report) = lettered.run(&rt, stream::iter(2..4)).collect().await;
     assert_eq!((out, report.dead_lettered), (vec![4], 1));
     assert_eq!(
@@ -63,7 +63,8 @@ async fn a_call_that_panics_fails_for_all_its_items<R: Runtime>(rt: R) {
         assert!(batch[0] != 0, "on purpose");
         batch.into_iter().skip(1).map(Ok::<_, String>).collect::<Vec<_>>()
     };
-    let skips = pipeline::<String>().batch_each(Batch::size(2).within(ms(1)), lacks_one).skip();
+    let skips =
+        pipeline::<String>().batch_each(Batch::size(2).within(ms(1)), lacks_one).skip(|_| true);
     let skips = skips.build().expect("valid settings");
     let (out, report) = skips.run(&rt, stream::iter(0..4)).collect().await;
     assert_eq!((out.len(), report.skipped), (0, 4));

@@ -33,7 +33,7 @@ fn send(
         let writer = pipeline::<Verdict>()
             .batch_each(Batch::size(9), write)
             .retry(&rt, retry.build().expect("valid settings"))
-            .skip()
+            .skip(|_| true)
             .build()
             .expect("valid settings");
 

@@ -57,7 +57,7 @@ fn sum(numbers: Vec<u32>) -> Result<u32, String> {
 async fn both_batch_stages_accept_it_and_take_the_functions_name<R: Runtime>(rt: R) {
     let built = pipeline::<String>()
         .batch_each(Batch::size(3).concurrency(2), Blocking::new(&rt, halve))
-        .skip()
+        .skip(|_| true)
         .batch(Batch::size(2).concurrency(2), Blocking::new(&rt, sum))
         .build()
         .unwrap();
@@ -85,7 +85,8 @@ async fn a_run_can_be_spawned_if_its_types_have_lifetimes<R: Runtime>(rt: R) {
 #[test]
 fn items_stay_unprocessed_once_its_runtime_has_shut_down() {
     let gone = TokioCurrentThread::run(async |rt| DynRuntime::new(&rt));
-    let built = pipeline::<String>().then(Blocking::new(&gone, sum)).skip().build().unwrap();
+    let built =
+        pipeline::<String>().then(Blocking::new(&gone, sum)).skip(|_| true).build().unwrap();
 
     let report = Sim::run(0, async move |rt| {
         let stop = CancellationToken::new();
@@ -152,7 +153,7 @@ mod threads {
             }
         };
         let built = pipeline::<anyhow::Error>().map_async(Parallel::ordered(2), stage);
-        let built = built.skip().build().unwrap();
+        let built = built.skip(|_| true).build().unwrap();
 
         // On a busy machine, a call can time out before it has begun.
         while begun.load(Ordering::SeqCst) < 2 {

@@ -83,10 +83,13 @@ async fn a_slow_sink_makes_its_stage_busy<R: Runtime>(rt: R) {
     let clock = rt.clone();
     let refuse = pipeline::<String>()
         .then(async |_: u64| Err::<(), _>("refused".to_owned()))
-        .try_dead_letter(async move |_: Letter<u64, String>| {
-            clock.sleep(ms(30)).await;
-            Ok::<_, String>(())
-        });
+        .try_dead_letter(
+            async move |_: Letter<u64, String>| {
+                clock.sleep(ms(30)).await;
+                Ok::<_, String>(())
+            },
+            |_| true,
+        );
 
     let report = refuse.build().expect("valid settings").run(&rt, stream::iter(0..5)).await;
     assert_eq!(report.bottleneck().expect("the stage should be busy").mean_latency, ms(30));
@@ -115,7 +118,7 @@ async fn a_name_survives_later_settings_and_appears_in_errors<R: Runtime>(rt: R)
         .named("embed")
         .by_key(2, |n| n % 2)
         .retry(&rt, retry())
-        .skip()
+        .skip(|_| true)
         .batch(Batch::size(2), async |_: Vec<u64>| Err::<(), _>("refused".to_owned()))
         .named(format!("insert {}", 1))
         .max_weight(9, |_| 1)

@@ -76,7 +76,7 @@ async fn a_list_is_a_stage<R: Runtime>(rt: R) {
 /// The compiler has to see that their futures are `Send`, even if the error type has a lifetime.
 async fn runs_can_be_spawned<R: Runtime>(rt: R) {
     let odd = async |n: u32| if n % 2 == 1 { Ok(n) } else { Err("even") };
-    let pipeline = pipeline::<&str>().then(odd).skip().build().expect("valid settings");
+    let pipeline = pipeline::<&str>().then(odd).skip(|_| true).build().expect("valid settings");
     let (own_rt, source) = (rt.clone(), || stream::iter(0..5));
     let task = rt.spawn(async move {
         let delivered = pipeline.run(&own_rt, source()).await.delivered;

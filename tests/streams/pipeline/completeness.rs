@@ -43,10 +43,19 @@ fn only_filtered_and_dead_lettered_items_leave_a_run_complete() {
 
         let filtering = start().filter(|row: &u32| *row != 13).then(store).build().unwrap();
         assert!(filtering.run(&rt, rows()).await.is_complete());
-        let keeping = start().then(store).try_dead_letter(async |_| anyhow::Ok(()));
+        let keeping = start().then(store).try_dead_letter(async |_| anyhow::Ok(()), |_| true);
         assert!(keeping.build().unwrap().run(&rt, rows()).await.is_complete());
 
-        assert!(!start().then(store).skip().build().unwrap().run(&rt, rows()).await.is_complete());
+        assert!(
+            !start()
+                .then(store)
+                .skip(|_| true)
+                .build()
+                .unwrap()
+                .run(&rt, rows())
+                .await
+                .is_complete()
+        );
         assert!(!start().then(store).build().unwrap().run(&rt, rows()).await.is_complete());
 
         let hang = async |_: u32| pending::<Result<()>>().await;
@@ -80,10 +89,10 @@ fn a_later_output_of_an_item_counts_too() {
     Sim::run(0, async |rt| {
         let start = || pipeline::<anyhow::Error>().transform(Pair).then(store);
 
-        let report = start().skip().build().unwrap().run(&rt, stream::iter([12])).await;
+        let report = start().skip(|_| true).build().unwrap().run(&rt, stream::iter([12])).await;
         assert_eq!((report.skipped, report.lost_outputs, report.is_complete()), (0, 1, false));
 
-        let keeping = start().try_dead_letter(async |_| anyhow::Ok(())).build().unwrap();
+        let keeping = start().try_dead_letter(async |_| anyhow::Ok(()), |_| true).build().unwrap();
         let report = keeping.run(&rt, stream::iter([12])).await;
         assert_eq!((report.lost_outputs, report.is_complete()), (1, true));
     });
@@ -134,7 +143,7 @@ impl Transform<u32> for Summary {
 #[test]
 fn a_skipped_error_of_the_final_flush_makes_a_run_incomplete() {
     Sim::run(0, async |rt| {
-        let import = pipeline::<anyhow::Error>().transform(Summary).skip().build().unwrap();
+        let import = pipeline::<anyhow::Error>().transform(Summary).skip(|_| true).build().unwrap();
         let report = import.run(&rt, stream::iter(0..20)).await;
         assert_eq!((report.delivered, report.skipped, report.is_complete()), (20, 0, false));
     });

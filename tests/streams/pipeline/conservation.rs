@@ -126,7 +126,7 @@ async fn all_kinds(rt: Sim, order: u64, fails_at: u64, cancel_after: Option<u64>
             };
             let begun = pipeline::<String>()
                 .then(moody(first, 3, NEVER))
-                .skip()
+                .skip(|_| true)
                 .filter(|item: &Item| item.n % 7 != 5);
             let batch = Batch::size(3).within(ms(4));
             let count = async |batch: Vec<Item>| Ok::<_, String>(batch.len() as u64);
@@ -136,7 +136,7 @@ async fn all_kinds(rt: Sim, order: u64, fails_at: u64, cancel_after: Option<u64>
                     let pipeline =
                         begun
                             .map_async($parallel, moody(second, 6, 8))
-                            .try_dead_letter(sink)
+                            .try_dead_letter(sink, |_| true)
                             .buffer(2)
                             .then(async move |item: Item| {
                                 if item.n == fails_at {
@@ -239,7 +239,7 @@ fn ordered_output_is_the_sequential_one() {
             };
             let squares = pipeline::<&str>()
                 .map_async(Parallel::ordered(5), slow)
-                .skip()
+                .skip(|_| true)
                 .filter(|n| n % 4 != 0)
                 .build()
                 .unwrap();

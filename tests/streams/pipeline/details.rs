@@ -172,11 +172,12 @@ impl Drop for Rude {
 #[test]
 fn panics_in_the_destructors_of_a_call_and_its_result_are_contained() {
     Sim::run(0, |rt| async move {
-        let one = pipeline::<String>().then(|_: u32| Twice).skip().build().unwrap();
+        let one = pipeline::<String>().then(|_: u32| Twice).skip(|_| true).build().unwrap();
         let report = one.run(&rt, stream::iter(0..3)).await;
         assert_conserved(&report);
         assert_eq!(report.skipped, 3);
-        let many = pipeline::<String>().map_async(Parallel::ordered(2), |_: u32| Twice).skip();
+        let many =
+            pipeline::<String>().map_async(Parallel::ordered(2), |_: u32| Twice).skip(|_| true);
         let report = many.build().unwrap().run(&rt, stream::iter(0..3)).await;
         assert_eq!(report.skipped, 3);
     });
@@ -209,7 +210,8 @@ fn a_call_that_panicked_is_dropped() {
             assert_eq!(seen.load(Ordering::SeqCst), u64::from(letter.item) + 1);
             ready(Ok::<_, String>(()))
         };
-        let pipeline = pipeline::<String>().then(stage).try_dead_letter(sink).build().unwrap();
+        let pipeline =
+            pipeline::<String>().then(stage).try_dead_letter(sink, |_| true).build().unwrap();
         let report = pipeline.run(&rt, stream::iter(0..3)).await;
         assert_eq!((report.dead_lettered, gone.load(Ordering::SeqCst)), (3, 3));
     });

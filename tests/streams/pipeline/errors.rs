@@ -39,7 +39,7 @@ async fn a_stage_is_tried_again<R: Runtime>(rt: R) {
     let hasty = pipeline::<String>()
         .map_async(Parallel::ordered(1), flaky)
         .retry(&rt, retry(2))
-        .skip()
+        .skip(|_| true)
         .build()
         .expect("valid settings");
     let report = hasty.run(&rt, stream::iter([1, 2, 3])).await;
@@ -60,8 +60,11 @@ async fn dead_letters_carry_the_item_and_the_error<R: Runtime>(rt: R) {
         2 => panic!("on purpose"),
         n => Ok(n),
     };
-    let pipeline =
-        pipeline::<String>().then(stage).try_dead_letter(sink).build().expect("valid settings");
+    let pipeline = pipeline::<String>()
+        .then(stage)
+        .try_dead_letter(sink, |_| true)
+        .build()
+        .expect("valid settings");
     let (out, report) = pipeline.run(&rt, stream::iter(0..4)).collect().await;
     assert_eq!((out, report.dead_lettered, report.end), (vec![0, 3], 2, RunEnd::Finished));
     let letters = letters.lock().unwrap_or_else(PoisonError::into_inner);
@@ -71,8 +74,11 @@ async fn dead_letters_carry_the_item_and_the_error<R: Runtime>(rt: R) {
 async fn an_undeliverable_dead_letter_counts_as_failed<R: Runtime>(rt: R) {
     let sink = async |_: Letter<u32, String>| -> Result<(), String> { panic!("the sink is full") };
     let stage = async |_: u32| Err::<u32, _>("no".to_owned());
-    let pipeline =
-        pipeline::<String>().then(stage).try_dead_letter(sink).build().expect("valid settings");
+    let pipeline = pipeline::<String>()
+        .then(stage)
+        .try_dead_letter(sink, |_| true)
+        .build()
+        .expect("valid settings");
     let report = pipeline.run(&rt, stream::iter(0..4)).await;
     assert_conserved(&report);
     assert_eq!((report.failed, report.end), (1, RunEnd::Failed));
@@ -128,8 +134,12 @@ async fn stages_are_counted<R: Runtime>(rt: R) {
         }
     }
 
-    let pipeline =
-        pipeline::<String>().then(Odd).skip().filter(|n| *n > 3).build().expect("valid settings");
+    let pipeline = pipeline::<String>()
+        .then(Odd)
+        .skip(|_| true)
+        .filter(|n| *n > 3)
+        .build()
+        .expect("valid settings");
     let report = pipeline.run(&rt, stream::iter(0..10)).await;
     let counts = report
         .stages
@@ -190,7 +200,7 @@ fn errors_that_panic_are_contained() {
         assert!(matches!(report.error, Some(PipelineError::Panicked { .. })));
 
         let clingy = async |_: u32| Err::<u32, _>(Clingy);
-        let skips = pipeline::<String>().then(clingy).skip().build().unwrap();
+        let skips = pipeline::<String>().then(clingy).skip(|_| true).build().unwrap();
         let report = skips.run(&rt, stream::iter(0..4)).await;
         assert_eq!((report.skipped, report.end), (4, RunEnd::Finished));
     });

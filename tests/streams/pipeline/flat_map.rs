@@ -23,9 +23,9 @@ async fn an_item_gets_its_worst_outputs_outcome<R: Runtime>(rt: R) {
         .flat_map(|word: String| word.into_bytes())
         .filter(|letter| *letter != b'f')
         .then(async |letter: u8| if letter == b's' { Err("skip") } else { Ok(letter) })
-        .skip()
+        .skip(|_| true)
         .then(async |letter: u8| if letter == b'l' { Err("letter") } else { Ok(letter) })
-        .try_dead_letter(async |_: Letter<u8, &'static str>| Ok::<_, String>(()))
+        .try_dead_letter(async |_: Letter<u8, &'static str>| Ok::<_, String>(()), |_| true)
         .then(async |letter: u8| if letter == b'x' { Err("fail") } else { Ok(letter) })
         .build()
         .expect("valid settings");
@@ -53,7 +53,7 @@ async fn nested_outputs_and_batches_count_each_item_once<R: Runtime>(rt: R) {
         .flat_map(|file: u64| [2 * file, 2 * file + 1])
         .flat_map(|page: u64| 5 * page..5 * page + 5)
         .batch(Batch::size(8), insert)
-        .skip()
+        .skip(|_| true)
         .build()
         .expect("valid settings");
 
@@ -84,11 +84,12 @@ async fn a_transform_keeps_its_counts_and_reports_lost_outputs<R: Runtime>(rt: R
     let embed = async |chunk: u64| if chunk == 0 { Ok(()) } else { Err("refused") };
     let sink = async |_: Letter<u64, &'static str>| Ok::<_, String>(());
 
-    let old = pipeline::<String>().transform(Chunks).then(embed).try_dead_letter(sink);
+    let old = pipeline::<String>().transform(Chunks).then(embed).try_dead_letter(sink, |_| true);
     let report = old.build().expect("valid settings").run(&rt, stream::iter(0..10)).await;
     assert_eq!((report.delivered, report.dead_lettered, report.lost_outputs), (10, 0, 990));
 
-    let new = pipeline::<String>().flat_map(|_: u64| 0..100).then(embed).try_dead_letter(sink);
+    let new =
+        pipeline::<String>().flat_map(|_: u64| 0..100).then(embed).try_dead_letter(sink, |_| true);
     let report = new.build().expect("valid settings").run(&rt, stream::iter(0..10)).await;
     assert_eq!((report.delivered, report.dead_lettered, report.lost_outputs), (0, 10, 990));
 }

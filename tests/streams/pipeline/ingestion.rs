@@ -91,10 +91,10 @@ async fn ingest(rt: Sim, plan: Plan, stop: CancellationToken, calls: Census) {
         .batch_each(batch, embed);
     let ingestion = if plan.is_keyed {
         let keyed = embedding.by_key(2, |(file, _)| file % 3).retry(&rt, retry);
-        keyed.try_dead_letter(sink).batch(batch, insert).build().map(|it| it.boxed())
+        keyed.try_dead_letter(sink, |_| true).batch(batch, insert).build().map(|it| it.boxed())
     } else {
         let plain = embedding.retry(&rt, retry);
-        plain.try_dead_letter(sink).batch(batch, insert).build().map(|it| it.boxed())
+        plain.try_dead_letter(sink, |_| true).batch(batch, insert).build().map(|it| it.boxed())
     };
     let ingestion = ingestion.expect("valid settings");
 

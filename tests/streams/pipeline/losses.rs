@@ -154,13 +154,13 @@ async fn skipping_most_items_is_an_error<R: Runtime>(rt: R) {
         let store = async move |row: u64| if row < bad { bail!("refused") } else { Ok(()) };
         let start = || pipeline::<anyhow::Error>().then(store);
 
-        let skipping = start().skip().build().expect("valid settings");
+        let skipping = start().skip(|_| true).build().expect("valid settings");
         let result = skipping.run(&rt, stream::iter(0..items)).await.into_result();
         let expected =
             format!("the run is incomplete: {bad} of {items} items failed and were skipped");
         assert_eq!(result.err().map(|error| error.to_string()), (!is_ok).then_some(expected));
 
-        let keeping = start().try_dead_letter(async |_| anyhow::Ok(()));
+        let keeping = start().try_dead_letter(async |_| anyhow::Ok(()), |_| true);
         let keeping = keeping.build().expect("valid settings");
         assert!(keeping.run(&rt, stream::iter(0..items)).await.into_result().is_ok());
     }
@@ -170,7 +170,7 @@ async fn a_few_bad_lines_in_every_file_are_no_outage<R: Runtime>(rt: R) {
     for (bad, is_ok) in [(1, true), (6, false)] {
         let store = async move |line: u64| if line < bad { bail!("refused") } else { Ok(()) };
         let import = pipeline::<anyhow::Error>().flat_map(|lines: u64| 0..lines).then(store);
-        let import = import.skip().build().expect("valid settings");
+        let import = import.skip(|_| true).build().expect("valid settings");
 
         let report = import.run(&rt, stream::iter([10; 100])).await;
         assert_eq!(report.skipped, 100);

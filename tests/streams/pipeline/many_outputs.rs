@@ -50,7 +50,7 @@ fn shuffled_count(rt: &Sim, total: Result<u64, String>) -> BoxPipeline<u64, u64,
         .flat_map(halves)
         .flat_map(halves)
         .map_async(Parallel::unordered(8), check)
-        .skip()
+        .skip(|_| true)
         .transform(TOTAL)
         .then(async move |_: u64| total.clone());
     counting.build().expect("valid settings").boxed()

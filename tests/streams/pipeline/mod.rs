@@ -29,6 +29,7 @@ mod many_outputs;
 mod max_in_flight;
 mod open;
 mod ordered_stop;
+mod outages;
 mod panics;
 mod progress;
 mod run_options;

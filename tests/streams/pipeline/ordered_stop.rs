@@ -49,7 +49,7 @@ async fn import<R: Runtime>(rt: R, site: u64, bad: u64) {
             batch.into_iter().map(|n| check(3, n)).collect::<Vec<_>>()
         })
         .map_async(Parallel::ordered(3), slow(4))
-        .try_dead_letter(async |_: Letter<u64, String>| Err("disk full"))
+        .try_dead_letter(async |_: Letter<u64, String>| Err("disk full"), |_| true)
         .then(slow(5))
         .build()
         .expect("valid settings");

@@ -131,7 +131,7 @@ fn single_items(world: &World) -> Stages {
             picky.work().await;
             unless_multiple(11, value)
         })
-        .skip()
+        .skip(|_| true)
         .filter(|value| value.id() != 7)
         .buffer(world.size())
         .map_async(
@@ -142,9 +142,12 @@ fn single_items(world: &World) -> Stages {
             },
         )
         .retry(&world.rt, retry)
-        .try_dead_letter(async move |letter: Letter<Value, String>| {
-            sink.clone().call(1, letter.item).await.map(drop)
-        })
+        .try_dead_letter(
+            async move |letter: Letter<Value, String>| {
+                sink.clone().call(1, letter.item).await.map(drop)
+            },
+            |_| true,
+        )
         .flat_map(|value| vec![value.clone(); (value.id() % 4) as usize])
         .map_async(Parallel::unordered(2), Blocking::new(&world.rt, Ok::<Value, String>))
         .map(move |value| mapper.check(2, value).expect("on purpose"))
@@ -166,9 +169,12 @@ fn batches(world: &World) -> Stages {
         })
         .by_key(world.size(), |value| value.id() % 3)
         .retry(&world.rt, retry)
-        .try_dead_letter(async move |letter: Letter<Value, String>| {
-            sink.clone().call(1, letter.item).await.map(drop)
-        })
+        .try_dead_letter(
+            async move |letter: Letter<Value, String>| {
+                sink.clone().call(1, letter.item).await.map(drop)
+            },
+            |_| true,
+        )
         .batch(world.batch(), move |values| merger.clone().call(2, Value::merge(values)))
         .flat_map(Value::split)
         // Each value that remains keeps its whole batch in flight.

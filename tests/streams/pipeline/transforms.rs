@@ -70,15 +70,21 @@ async fn weights_follow_the_emitted_items<R: Runtime>(rt: R) {
     let fails = async |batch: Vec<u64>| {
         if batch.contains(&4) { Err("a 4".to_owned()) } else { Ok(batch.len()) }
     };
-    let batches =
-        pipeline::<String>().batch(Batch::size(3), fails).skip().build().expect("valid settings");
+    let batches = pipeline::<String>()
+        .batch(Batch::size(3), fails)
+        .skip(|_| true)
+        .build()
+        .expect("valid settings");
     let (out, report) = batches.run(&rt, stream::iter(0..8)).collect().await;
     assert_eq!((out, report.skipped, report.delivered), (vec![3, 2], 3, 5));
 }
 
 async fn faults_of_transforms<R: Runtime>(rt: R) {
-    let skips =
-        pipeline::<String>().transform(Repeat::default()).skip().build().expect("valid settings");
+    let skips = pipeline::<String>()
+        .transform(Repeat::default())
+        .skip(|_| true)
+        .build()
+        .expect("valid settings");
     let (out, report) = skips.run(&rt, stream::iter([1, 13, 14, 2])).collect().await;
     assert_eq!((out, report.skipped, report.end), (vec![1, 2, 2, 3], 2, RunEnd::Finished));
     assert_conserved(&report);

@@ -101,7 +101,7 @@ fn a_stuck_tenant_does_not_delay_the_others() {
         let (clock, begun) = (rt.clone(), rt.now());
         let write = async move |lines: Vec<Line>| write_or_hang(&clock, &lines, begun).await;
         let shipper = pipeline::<String>().batch(BATCH, write).by_key(100, |line| line.tenant);
-        let shipper = shipper.skip().build().unwrap();
+        let shipper = shipper.skip(|_| true).build().unwrap();
 
         let (delays, report) = shipper.run(&rt, lines(&rt, 200, 40, |n| n % 10)).collect().await;
         assert_eq!((report.delivered, report.skipped), (7_200, 800));
@@ -127,7 +127,7 @@ fn a_breaker_per_tenant_isolates_a_stuck_tenant_until_it_recovers() {
             .batch(BATCH, write)
             .by_key(100, |line| line.tenant)
             .retry(&rt, Retry::builder().max_attempts(6).any_error().build().unwrap())
-            .skip()
+            .skip(|_| true)
             .build()
             .unwrap();
 

@@ -74,7 +74,7 @@ fn concurrent_batches_that_never_wait_yield() {
                 if is_refused { Err("refused".to_owned()) } else { Ok(()) }
             };
             let batches = pipeline::<String>().batch(Batch::size(1).concurrency(4), call);
-            let pipeline = batches.by_key(100, |n| n % 50).skip().build().unwrap();
+            let pipeline = batches.by_key(100, |n| n % 50).skip(|_| true).build().unwrap();
             let _open = pipeline.open(&rt).await.unwrap();
 
             let taken = AtomicU64::new(0);

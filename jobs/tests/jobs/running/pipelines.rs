@@ -23,7 +23,7 @@ async fn each_job_ends_as_its_item<R: Runtime>(rt: R) {
             .then(
                 async |job: Text| if **job == *"skipped" { Err("no".to_owned()) } else { Ok(job) },
             )
-            .skip()
+            .skip(|_| true)
             .map_async(Parallel::unordered(4), async |job: Text| {
                 if *job == "retried" && job.attempt() == 1 {
                     Err("once".to_owned())

@@ -234,7 +234,7 @@ pub(crate) async fn a_compensation_past_max_age_snoozes_until_its_attempts_run_o
 pub(crate) async fn a_pipeline_that_skips_errors_ends_a_compensation_as_cancelled(w: &World) {
     let (queue, stop) = (compensating(w), CancellationToken::new());
     let nap = |job: Job<String>| job.sleep("nap", 10 * MINUTE);
-    let stages = pipeline::<JobError>().then(nap).skip().build().unwrap();
+    let stages = pipeline::<JobError>().then(nap).skip(|_| true).build().unwrap();
     push(&queue, "order").await;
     let test = async {
         w.sleep(MINUTE).await;

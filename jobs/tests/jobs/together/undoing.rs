@@ -204,7 +204,7 @@ pub(crate) async fn a_job_that_its_main_handler_has_half_undone_dies_and_says_wh
 pub(crate) async fn a_job_in_a_pipeline_is_undone(w: &World) {
     let queue = w.queue(|queue| with_undo(w, queue));
     let nap = |job: Job<String>| job.sleep("nap", 10 * MINUTE);
-    let stages = pipeline::<JobError>().then(nap).skip().build().unwrap();
+    let stages = pipeline::<JobError>().then(nap).skip(|_| true).build().unwrap();
     let stop = CancellationToken::new();
     let test = async {
         cancel(w, &queue, "order", JobState::Cancelled).await;

@@ -201,7 +201,7 @@ pub(super) async fn consume(
     let stop = CancellationToken::new();
     let done = stop.clone();
     let read = move |entry: Entry| ready(entry.text(field).map(|_| done.cancel()));
-    let billing = pipeline::<anyhow::Error>().then(read).skip().build()?;
+    let billing = pipeline::<anyhow::Error>().then(read).skip(|_| true).build()?;
 
     let report =
         billing.serve(&client.rt, &consumer).until(&stop).await.into_result().flatten_err()?;

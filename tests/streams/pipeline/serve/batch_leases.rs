@@ -197,7 +197,7 @@ fn batch_each_can_fail_as_a_whole_and_still_skip_single_rows_later() {
         let work = pipeline::<anyhow::Error>()
             .batch_each(BATCH, embed)
             .then(async |row: u64| row.checked_sub(1).ok_or_else(|| io::Error::other("malformed")))
-            .skip()
+            .skip(|_| true)
             .build()
             .unwrap();
         let report = work.serve(&broker.rt, &broker).await;

@@ -51,7 +51,7 @@ async fn ship<R: Runtime>(rt: R, stop_after: Option<u64>) -> usize {
             &rt,
             Retry::constant(ms(1)).max_attempts(2).any_error().build().expect("valid settings"),
         )
-        .try_dead_letter(sink)
+        .try_dead_letter(sink, |_| true)
         .then(async move |()| {
             clock.sleep(ms(1)).await;
             anyhow::Ok(())
@@ -92,14 +92,16 @@ fn a_shipper_loses_nothing_when_it_is_stopped_or_dropped() {
 }
 
 async fn a_failing_sink_fails_the_run<R: Runtime>(rt: R) {
-    let import =
-        pipeline::<anyhow::Error>()
-            .then(async |_: u64| Err::<(), _>(anyhow!("malformed")))
-            .try_dead_letter(async |letter: Letter<u64, _>| {
+    let import = pipeline::<anyhow::Error>()
+        .then(async |_: u64| Err::<(), _>(anyhow!("malformed")))
+        .try_dead_letter(
+            async |letter: Letter<u64, _>| {
                 if letter.item < 2 { Ok(()) } else { Err(io::Error::other("disk full")) }
-            })
-            .build()
-            .expect("valid settings");
+            },
+            |_| true,
+        )
+        .build()
+        .expect("valid settings");
 
     let report = import.run(&rt, stream::iter(0..10)).await;
     assert_eq!((report.taken, report.dead_lettered, report.failed), (3, 2, 1));
@@ -135,7 +137,7 @@ fn a_held_item_is_settled_with_its_own_output() {
             let writer = pipeline::<String>()
                 .transform(Delay(None))
                 .then(async move |n: u64| if n == bad { Err("rejected") } else { Ok(()) })
-                .skip()
+                .skip(|_| true)
                 .build()
                 .unwrap();
             let queue = Queue::new(&rt, 1..=3);
@@ -162,7 +164,7 @@ fn a_held_item_shares_the_outcome_of_an_output_that_has_no_earlier_item() {
         let writer = pipeline::<String>()
             .transform(Delay(Some(0)))
             .then(async |n: u64| if n == 0 { Err("rejected") } else { Ok(()) })
-            .skip()
+            .skip(|_| true)
             .build()
             .unwrap();
         let queue = Queue::new(&rt, [1]);
@@ -200,7 +202,7 @@ fn an_item_is_settled_after_all_of_its_held_parts() {
                 .transform(Split)
                 .transform(Delay(None))
                 .then(async move |n: u64| if n == bad { Err("rejected") } else { Ok(()) })
-                .skip()
+                .skip(|_| true)
                 .build()
                 .unwrap();
             let queue = Queue::new(&rt, 1..=2);

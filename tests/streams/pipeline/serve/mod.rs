@@ -214,12 +214,17 @@ async fn each_item_ends_as_its_source_needs_it<R: Runtime>(rt: R) {
     let work = pipeline::<String>()
         .filter(|n: &u64| *n != 1)
         .then(async |n: u64| if n == 2 { Err("two") } else { Ok(n) })
-        .skip()
+        .skip(|_| true)
         .then(async |n: u64| if n == 3 { Err("three") } else { Ok(n) })
-        .try_dead_letter(async move |letter: Letter<u64, &'static str>| {
-            sent.lock().expect("the lock should not be poisoned").push((letter.item, letter.error));
-            Ok::<_, String>(())
-        })
+        .try_dead_letter(
+            async move |letter: Letter<u64, &'static str>| {
+                sent.lock()
+                    .expect("the lock should not be poisoned")
+                    .push((letter.item, letter.error));
+                Ok::<_, String>(())
+            },
+            |_| true,
+        )
         .map_async(Parallel::unordered(3), async move |n: u64| {
             let mut failed = seen.lock().expect("the lock should not be poisoned");
             if n >= 7 && failed.iter().filter(|seen| **seen == n).count() < 2 {
