@@ -28,7 +28,7 @@ async fn set_aside(letter: Letter<&'static str, anyhow::Error>) -> anyhow::Resul
 async fn main() -> anyhow::Result<()> {
     let rt = Tokio::current()?;
     let retry = Retry::builder().unless_permanent().build()?; // Stops at a `GiveUp`.
-    // An outage that outlasts the retries ends the run. To wait for the outage to end instead, see
+    // If an outage lasts longer than the retries, the run fails. To wait for it to end instead, see
     // `pipeline_import.rs`.
     let mailer = pipeline::<anyhow::Error>().then(send).retry(&rt, retry);
     let mailer = mailer.try_dead_letter(set_aside, is_invalid);

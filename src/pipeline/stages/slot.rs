@@ -95,13 +95,13 @@ where
         let Worker { stage, on_error, .. } = *worker;
         let counts = call.counts;
 
-        let is_followed = call.ticket.insert(ticket).is_followed();
+        call.lease = call.ticket.insert(ticket).lease();
         call.at.position = counts.taken.get();
         if counts.cutoff.excludes(call.at.position) {
             dispose(value);
             return drop(call.end());
         }
-        if is_followed && call.watch_lease(cx) {
+        if call.lease.is_lost(cx) {
             dispose(value);
             return call.lose();
         }
@@ -133,7 +133,8 @@ where
         }
 
         if call.recovery.is_none() {
-            if call.lease.cancels(future.as_mut(), cx) {
+            if call.lease.is_lost(cx) {
+                clear(&mut future.as_mut());
                 clear(&mut kept.0);
                 call.lose();
                 return Poll::Ready(None);
@@ -160,12 +161,6 @@ where
 }
 
 impl<'a, Err: Into<E>, E> Call<'a, Err, E> {
-    /// Starts watching the item's leases. Returns whether one of them is already lost.
-    fn watch_lease(&mut self, cx: &mut Context<'_>) -> bool {
-        self.lease.lost = self.ticket.as_ref().and_then(|ticket| ticket.lease().lost);
-        self.lease.is_lost(cx)
-    }
-
     /// Starts the error handling, unless the item is behind another failure.
     #[cold]
     fn fail<In: 'a, P>(&mut self, on_error: &'a P, kept: &mut Kept<P::Saved>, fault: Fault<Err>)
@@ -192,11 +187,10 @@ impl<'a, Err: Into<E>, E> Call<'a, Err, E> {
             ready!(self.timer.observe(self.lease.poll(Pin::new(&mut self.recovery), cx)));
         self.recovery = None;
 
-        if let Some(ticket) = self.end() {
-            match recovery {
-                Some(recovery) => recovery.record(self.context, ticket, self.at, name()),
-                None => ticket.lose(),
-            }
+        let Some(ticket) = self.end() else { return Poll::Ready(()) };
+        match recovery {
+            Some(recovery) => recovery.record(self.context, ticket, self.at, name()),
+            None => ticket.lose(),
         }
         Poll::Ready(())
     }
