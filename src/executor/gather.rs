@@ -7,7 +7,7 @@ use std::task::{Context, Poll, ready};
 use mtaio_runtime::Coop;
 
 use super::error::{GatherError, Rejection, RunError};
-use super::launch::{Ended, InFlight, IsFatal, Launch, Limited};
+use super::launch::{InFlight, Launch, Limited};
 use super::permits::{Patience, Permit, Turn};
 use crate::macros::debug_shows;
 
@@ -54,15 +54,12 @@ impl<I: Iterator<Item: Future>, L: Launch<I::Item>> Gather<I, L> {
 
     fn collect<V, E, O>(
         self,
-        is_fatal: IsFatal<OutputOf<I>>,
         check: Check<OutputOf<I>, V, E>,
         finish: fn(Result<Vec<V>, E>) -> O,
     ) -> Gathering<I, L, Collect<OutputOf<I>, V, E, O>> {
         let (expected, at_most) = self.futures.size_hint();
         let is_endless = at_most.is_none_or(|count| count > MAX_EAGER);
-        let expected = expected.min(MAX_RESERVED);
-        let values = Ok(Vec::with_capacity(expected));
-        let in_flight = L::InFlight::new(&self.launch, expected.min(self.launch.limit()), is_fatal);
+        let values = Ok(Vec::with_capacity(expected.min(MAX_RESERVED)));
         Gathering {
             futures: Some(self.futures.enumerate()),
             next: None,
@@ -71,7 +68,7 @@ impl<I: Iterator<Item: Future>, L: Launch<I::Item>> Gather<I, L> {
             rejected: None,
             is_endless,
             started: 0,
-            in_flight,
+            in_flight: InFlight::new(),
             collect: Some(Collect { values, is_ordered: self.is_ordered, check, finish }),
             coop: Coop::new(),
         }
@@ -95,7 +92,7 @@ where
             Ok(Err(error)) => Err(GatherError::Failed { index, error }),
             Err(error) => Err(GatherError::Unfinished { index, error }),
         };
-        self.collect(|result| !matches!(result, Ok(Ok(_))), check, |values| values)
+        self.collect(check, |values| values)
     }
 }
 
@@ -116,7 +113,7 @@ where
         let check = |index, result: Result<_, RunError>| {
             result.map_err(|error| GatherError::Unfinished { index, error })
         };
-        self.0.collect(Result::is_err, check, |values| values)
+        self.0.collect(check, |values| values)
     }
 }
 
@@ -137,7 +134,7 @@ where
     >;
 
     fn into_future(self) -> Self::IntoFuture {
-        self.0.collect(|_| false, |_, result| Ok(result), |Ok(results)| results)
+        self.0.collect(|_, result| Ok(result), |Ok(results)| results)
     }
 }
 
@@ -153,7 +150,7 @@ pub struct Gathering<
     L: Launch<I::Item>,
     C,
     F = <I as Iterator>::Item,
-    Running = <L as Launch<<I as Iterator>::Item>>::InFlight,
+    Running = <L as Launch<<I as Iterator>::Item>>::Running,
 > {
     /// The futures that have not started. `None` once the last one has started, or after the first error.
     futures: Option<Enumerate<I>>,
@@ -169,14 +166,14 @@ pub struct Gathering<
     is_endless: bool,
     /// The number of futures that were put in flight since the last wait for a result.
     started: usize,
-    in_flight: Running,
+    in_flight: InFlight<Running>,
     /// `None` once this future has completed.
     collect: Option<C>,
     coop: Coop,
 }
 
 type OutputOf<I> = <<I as Iterator>::Item as Future>::Output;
-type IndexedResult<I> = Ended<OutputOf<I>>;
+type IndexedResult<I> = (usize, Result<OutputOf<I>, RunError>);
 
 /// Maps a future's index and result to a value or an error.
 type Check<T, V, E> = fn(usize, Result<T, RunError>) -> Result<V, E>;
@@ -220,7 +217,7 @@ where
                     let collect = this.collect.as_mut();
                     if collect.is_some_and(|collect| collect.is_first_error(index, result)) {
                         this.stop();
-                        this.in_flight.cancel();
+                        L::cancel(&mut this.in_flight);
                     }
                 }
                 None => {
@@ -247,7 +244,7 @@ impl<I: Iterator<Item: Future>, L: Launch<I::Item>, C> Gathering<I, L, C> {
         }
 
         match self.in_flight.poll_next(cx) {
-            Poll::Ready(Some(result)) => return Poll::Ready(Some(result)),
+            Poll::Ready(Some(result)) => return Poll::Ready(Some(ended(result))),
             Poll::Ready(None) => {
                 if let Some((index, rejection)) = self.rejected.take() {
                     return Poll::Ready(Some((index, Err(rejection.into()))));
@@ -277,13 +274,19 @@ impl<I: Iterator<Item: Future>, L: Launch<I::Item>, C> Gathering<I, L, C> {
         permit: Result<Option<Permit>, Rejection>,
     ) -> Option<IndexedResult<I>> {
         let (index, future) = self.next.take()?;
-        let start =
-            |permit| self.in_flight.start(&self.launch, index, Limited::admitted(future, permit));
-        match permit.and_then(start) {
-            Ok(Poll::Ready(result)) => return Some(result),
-            Ok(Poll::Pending) => self.started += 1,
-            Err(rejection) => self.rejected = Some((index, rejection)),
+        let launch = |permit| self.launch.launch(Limited::admitted(future, permit));
+        let running = match permit.and_then(launch) {
+            Ok(running) => running,
+            Err(rejection) => {
+                self.rejected = Some((index, rejection));
+                return None;
+            }
+        };
+
+        if let Poll::Ready(result) = self.in_flight.start(index, || running) {
+            return Some(ended(result));
         }
+        self.started += 1;
         None
     }
 
@@ -305,21 +308,25 @@ impl<I: Iterator<Item: Future>, L: Launch<I::Item>, C> Gathering<I, L, C> {
 
     /// Stops starting futures: drops the iterator and everything it holds, and releases the permits.
     fn stop(&mut self) {
-        if self.futures.take().is_some() {
-            self.in_flight.close();
-        }
-        self.next = None;
-        self.turn = None;
+        (self.futures, self.next, self.turn) = (None, None, None);
     }
 
     /// Waits for a permit to start one more future.
     fn poll_permit(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<Permit>, Rejection>> {
         // If this gather holds every permit, there is no need to queue: its own futures will wake it.
-        if self.turn.is_none() && self.in_flight.len() >= self.launch.limit() {
+        let max = self.launch.permits().map_or(usize::MAX, |permits| permits.count());
+        if self.turn.is_none() && self.in_flight.len() >= max {
             return Poll::Pending;
         }
         self.launch.poll_permit(&mut self.turn, Patience::Endless, cx)
     }
+}
+
+/// Converts the reason why a future did not complete into a [`RunError`].
+fn ended<T, E: Into<RunError>>(
+    (index, result): (usize, Result<T, E>),
+) -> (usize, Result<T, RunError>) {
+    (index, result.map_err(Into::into))
 }
 
 impl<T, V, E, O> Collect<T, V, E, O> {

@@ -1,4 +1,4 @@
-//! The ways to run a future: as a task of the runtime, in a task that it shares, or in place.
+//! The two ways to run a future: as a task of the runtime, or polled in place.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -10,20 +10,18 @@ use pin_project_lite::pin_project;
 
 use super::error::{Rejection, RunError};
 use super::permits::{Patience, Permit, Permits, Turn};
-use super::pool::Pool;
 use super::registry::{Epoch, Rejected};
 use super::task_executor::TaskExecutor;
 use crate::contain::Contained;
 use crate::sync::SlotSet;
 
-/// Lets futures wait for the concurrency limit.
+/// A way to run futures of type `F` under a concurrency limit.
 #[allow(unnameable_types, reason = "internal: users only rely on its implementations")]
-pub trait Admit {
-    fn permits(&self) -> Option<&Arc<Permits>>;
+pub trait Launch<F: Future> {
+    type Running: Future<Output = Result<F::Output, Self::Error>>;
+    type Error: Into<RunError>;
 
-    fn limit(&self) -> usize {
-        self.permits().map_or(usize::MAX, |permits| permits.count())
-    }
+    fn permits(&self) -> Option<&Arc<Permits>>;
 
     /// Waits for a permit, storing the pending request in `turn`. Returns immediately if there is no limit.
     fn poll_permit(
@@ -43,103 +41,22 @@ pub trait Admit {
 
     /// Waits until no more work can be launched.
     fn poll_rejected(&mut self, cx: &mut Context<'_>) -> Poll<Rejection>;
-}
-
-/// A way to run many futures of type `F`.
-#[allow(unnameable_types, reason = "internal: users only rely on its implementations")]
-pub trait Launch<F: Future>: Admit + Sized {
-    type InFlight: InFlight<F, Self>;
-}
-
-/// A way to run one future of type `F`.
-#[allow(unnameable_types, reason = "internal: users only rely on its implementations")]
-pub trait LaunchOne<F: Future>: Admit {
-    type Running: Future<Output = Result<F::Output, Self::Error>>;
-    type Error: Into<RunError>;
 
     /// Starts `work`.
     fn launch(&self, work: Limited<F>) -> Result<Self::Running, Rejection>;
 
     /// Cancels every future in flight. Futures that don't stop immediately stay in the set.
-    fn cancel(in_flight: &mut SlotSet<usize, Self::Running>);
+    fn cancel(in_flight: &mut InFlight<Self::Running>);
 }
 
-/// The futures that `L` has launched, and whose results weren't taken yet.
-#[allow(unnameable_types, reason = "internal: users only rely on its implementations")]
-pub trait InFlight<F: Future, L> {
-    /// Creates an empty set, which will probably hold `expected` futures at a time.
-    fn new(launch: &L, expected: usize, is_fatal: IsFatal<F::Output>) -> Self;
-
-    fn len(&self) -> usize;
-
-    /// Starts `work`, and returns its result if it is ready immediately.
-    fn start(
-        &mut self,
-        launch: &L,
-        index: usize,
-        work: Limited<F>,
-    ) -> Result<Poll<Ended<F::Output>>, Rejection>;
-
-    /// Returns the next result, or `None` if nothing is in flight.
-    fn poll_next(&mut self, cx: &Context<'_>) -> Poll<Option<Ended<F::Output>>>;
-
-    /// Announces that no more work will be started.
-    fn close(&mut self) {}
-
-    /// Cancels every future. Those that don't stop immediately stay in flight.
-    fn cancel(&mut self);
-}
-
-/// The index of a future, and its result.
-pub(super) type Ended<T> = (usize, Result<T, RunError>);
-
-/// Returns whether a result cancels the other futures.
-pub(super) type IsFatal<T> = fn(&Result<T, RunError>) -> bool;
-
-impl<F, L, R> InFlight<F, L> for SlotSet<usize, R>
-where
-    F: Future,
-    L: LaunchOne<F, Running = R>,
-    R: Future<Output = Result<F::Output, L::Error>>,
-{
-    fn new(_: &L, _: usize, _: IsFatal<F::Output>) -> Self {
-        Self::new()
-    }
-
-    fn len(&self) -> usize {
-        self.len()
-    }
-
-    #[inline]
-    fn start(
-        &mut self,
-        launch: &L,
-        index: usize,
-        work: Limited<F>,
-    ) -> Result<Poll<Ended<F::Output>>, Rejection> {
-        let running = launch.launch(work)?;
-        Ok(self.start(index, || running).map(ended))
-    }
-
-    fn poll_next(&mut self, cx: &Context<'_>) -> Poll<Option<Ended<F::Output>>> {
-        self.poll_next(cx).map(|result| result.map(ended))
-    }
-
-    fn cancel(&mut self) {
-        L::cancel(self);
-    }
-}
-
-/// Converts the reason why a future did not complete into a [`RunError`].
-fn ended<T, E: Into<RunError>>((index, result): (usize, Result<T, E>)) -> Ended<T> {
-    (index, result.map_err(Into::into))
-}
+/// The futures in flight, keyed by item index.
+pub(super) type InFlight<F> = SlotSet<usize, F>;
 
 /// Runs each future as a task of the executor.
 pub struct Tasks {
-    pub(super) executor: TaskExecutor,
-    pub(super) name: TaskName,
-    pub(super) epoch: Epoch,
+    executor: TaskExecutor,
+    name: TaskName,
+    epoch: Epoch,
     /// Set once the call has had to wait for a permit.
     rejected: Option<Rejected>,
 }
@@ -151,7 +68,13 @@ impl Tasks {
     }
 }
 
-impl Admit for Tasks {
+impl<F> Launch<F> for Tasks
+where
+    F: Future<Output: Send + 'static> + Send + 'static,
+{
+    type Running = Task<F::Output>;
+    type Error = JoinError;
+
     fn permits(&self) -> Option<&Arc<Permits>> {
         self.executor.permits()
     }
@@ -160,50 +83,14 @@ impl Admit for Tasks {
         let registry = self.executor.registry();
         Pin::new(self.rejected.get_or_insert_with(|| registry.rejected(self.epoch))).poll(cx)
     }
-}
-
-impl<F> Launch<F> for Tasks
-where
-    F: Future<Output: Send + 'static> + Send + 'static,
-{
-    type InFlight = SlotSet<usize, Task<F::Output>>;
-}
-
-impl<F> LaunchOne<F> for Tasks
-where
-    F: Future<Output: Send + 'static> + Send + 'static,
-{
-    type Running = Task<F::Output>;
-    type Error = JoinError;
 
     fn launch(&self, work: Limited<F>) -> Result<Self::Running, Rejection> {
         self.executor.start(self.name.clone(), work, self.epoch)
     }
 
-    fn cancel(in_flight: &mut SlotSet<usize, Self::Running>) {
+    fn cancel(in_flight: &mut InFlight<Self::Running>) {
         in_flight.iter().for_each(Task::abort);
     }
-}
-
-/// Runs the futures in tasks of the executor that each take one after another.
-#[doc(hidden)]
-pub struct Workers(pub(super) Tasks);
-
-impl Admit for Workers {
-    fn permits(&self) -> Option<&Arc<Permits>> {
-        self.0.permits()
-    }
-
-    fn poll_rejected(&mut self, cx: &mut Context<'_>) -> Poll<Rejection> {
-        self.0.poll_rejected(cx)
-    }
-}
-
-impl<F> Launch<F> for Workers
-where
-    F: Future<Output: Send + 'static> + Send + 'static,
-{
-    type InFlight = Pool<F, F::Output>;
 }
 
 /// Polls each future in place.
@@ -213,7 +100,10 @@ pub struct InPlace {
     pub(super) permits: Option<Arc<Permits>>,
 }
 
-impl Admit for InPlace {
+impl<F: Future> Launch<F> for InPlace {
+    type Running = Limited<F>;
+    type Error = Panic;
+
     fn permits(&self) -> Option<&Arc<Permits>> {
         self.permits.as_ref()
     }
@@ -221,21 +111,12 @@ impl Admit for InPlace {
     fn poll_rejected(&mut self, _: &mut Context<'_>) -> Poll<Rejection> {
         Poll::Pending
     }
-}
-
-impl<F: Future> Launch<F> for InPlace {
-    type InFlight = SlotSet<usize, Limited<F>>;
-}
-
-impl<F: Future> LaunchOne<F> for InPlace {
-    type Running = Limited<F>;
-    type Error = Panic;
 
     fn launch(&self, work: Limited<F>) -> Result<Self::Running, Rejection> {
         Ok(work)
     }
 
-    fn cancel(in_flight: &mut SlotSet<usize, Self::Running>) {
+    fn cancel(in_flight: &mut InFlight<Self::Running>) {
         *in_flight = SlotSet::new();
     }
 }

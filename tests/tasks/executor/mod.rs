@@ -16,7 +16,6 @@ mod gather;
 mod in_flight;
 mod limit;
 mod many_items;
-mod map;
 mod overload;
 mod run;
 mod runtime_shutdown;
