@@ -1,11 +1,14 @@
-//! Child tokens, observed values, and a task for each item.
+//! Child tokens, observed values, and one function for many items.
 
 use std::convert::Infallible;
 use std::hint::black_box;
+use std::sync::Arc;
 
+use mtaio::callback::Callback;
 use mtaio::observable::Observable;
 use mtaio::{CancellationToken, TaskExecutor};
-use tokio::sync::watch;
+use tokio::sync::{Barrier, watch};
+use tokio::task::JoinSet;
 
 use crate::catalog::Catalog;
 use crate::harness::{Benchmark, TokioHost, repeated};
@@ -21,7 +24,18 @@ pub(crate) fn list<'a>(catalog: &mut Catalog<'a>, host: &'a TokioHost) {
     }
     for items in [10, 10_000] {
         let name = format!("`TaskExecutor::map`, per item of {items}");
-        catalog.add(name, move || Ok(map(host, items)));
+        catalog.add(name, move || map(host, items, None, ready));
+    }
+    for limit in [8, 64] {
+        let name = format!("`TaskExecutor::map`, per item with a limit of {limit}");
+        catalog.add(name, move || map(host, 10_000, Some(limit), ready));
+    }
+    for items in [10, 10_000] {
+        let name = format!("`TaskExecutor::map`, per waiting item of {items}");
+        catalog.add(name, move || {
+            let barrier = Arc::new(Barrier::new(items));
+            map(host, items, None, async move |item| waiting(&barrier, item).await)
+        });
     }
 }
 
@@ -92,34 +106,69 @@ async fn check_seen(tasks: Vec<tokio::task::JoinHandle<u64>>, expected: u64) -> 
     check("values seen", seen, expected)
 }
 
-/// Runs each item in a task of its own, and collects the outputs in order.
-fn map(host: &TokioHost, items: u64) -> Benchmark {
-    async fn double(item: u64) -> Result<u64, Infallible> {
-        Ok(black_box(item) * 2)
+async fn ready(item: usize) -> Result<usize, Infallible> {
+    Ok(black_box(item) * 2)
+}
+
+/// Waits until all items have begun.
+async fn waiting(barrier: &Barrier, item: usize) -> Result<usize, Infallible> {
+    barrier.wait().await;
+    ready(item).await
+}
+
+/// Runs the items in tasks, and collects the outputs in order. The first error cancels the rest.
+fn map<C, F>(host: &TokioHost, items: usize, limit: Option<usize>, call: C) -> Outcome<Benchmark>
+where
+    C: Callback<usize, Output = F::Output, Future = F> + Send + Sync + 'static,
+    F: Future<Output = Result<usize, Infallible>> + Send + 'static,
+{
+    let mut executor = TaskExecutor::new(&host.adapter);
+    if let Some(limit) = limit {
+        executor = executor.limit(limit)?;
     }
 
-    let executor = TaskExecutor::new(&host.adapter);
+    let our_call = call.clone();
     let ours = host.side(move |count| {
         let executor = executor.clone();
+        let call = our_call.clone();
         async move {
-            for _ in 0..count / items {
-                check("outputs", executor.map(0..items, double).await?.len() as u64, items)?;
+            for _ in 0..count / items as u64 {
+                let outputs = executor.map(0..items, call.clone()).await?;
+                check("outputs", outputs.len() as u64, items as u64)?;
             }
             Ok(())
         }
     });
 
-    let theirs = host.side(move |count| async move {
-        for _ in 0..count / items {
-            let tasks = Vec::from_iter((0..items).map(|item| tokio::spawn(double(item))));
-            let mut outputs = Vec::with_capacity(tasks.len());
-            for task in tasks {
-                outputs.push(task.await??);
+    let theirs = host.side(move |count| {
+        let call = call.clone();
+        async move {
+            for _ in 0..count / items as u64 {
+                let calls = (0..items).map(|item| call.clone().call(item));
+                let outputs = join_set(calls, limit.unwrap_or(items)).await?;
+                check("outputs", outputs.len() as u64, items as u64)?;
             }
-            check("outputs", outputs.len() as u64, items)?;
+            Ok(())
         }
-        Ok(())
     });
 
-    Benchmark::new(ours).operations(20_000).peer("`tokio::spawn`", None, theirs)
+    Ok(Benchmark::new(ours).operations(20_000).peer("tokio's `JoinSet`", None, theirs))
+}
+
+async fn join_set<F>(calls: impl ExactSizeIterator<Item = F>, limit: usize) -> Outcome<Vec<usize>>
+where
+    F: Future<Output = Result<usize, Infallible>> + Send + 'static,
+{
+    let mut outputs = vec![0; calls.len()];
+    let mut calls = calls.enumerate();
+    let mut tasks = JoinSet::new();
+    loop {
+        for (index, call) in calls.by_ref().take(limit - tasks.len()) {
+            tasks.spawn(async move { (index, call.await) });
+        }
+
+        let Some(ended) = tasks.join_next().await else { return Ok(outputs) };
+        let (index, output) = ended?;
+        outputs[index] = output?;
+    }
 }
