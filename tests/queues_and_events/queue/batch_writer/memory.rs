@@ -7,7 +7,7 @@ use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
 use mtaio::queue::BatchWriter;
 use mtaio_sim::Sim;
-use mtaio_test::grows_with_the_work;
+use mtaio_test::{grows_with_the_work, ms};
 use mtaio_tokio::Tokio;
 
 use super::{HOUR, SECOND};
@@ -56,6 +56,22 @@ fn many_waiting_puts_writes_and_flushes_take_linear_time() {
             let requests = FuturesUnordered::from_iter((0..callers as u64).map(request));
             assert_eq!(requests.count().await, callers);
             writer.shutdown(HOUR).await.unwrap();
+        });
+    });
+}
+
+#[test]
+fn a_flush_that_keeps_timing_out_behind_a_backlog_takes_linear_time() {
+    grows_with_the_work("flushes that time out", |items| {
+        Sim::run(0, async |rt| {
+            let fail = async |_: Vec<usize>| Err::<(), _>("down");
+            let builder = BatchWriter::builder(&rt, 1).max_pending(items);
+            let writer = builder.build(fail, |_| false).unwrap();
+            for item in 0..items {
+                writer.try_put(item).unwrap();
+                assert_eq!(writer.flush(ms(1)).await.unwrap_err().pending, item + 1);
+            }
+            writer.shutdown(SECOND).await.unwrap_err();
         });
     });
 }
