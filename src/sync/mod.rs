@@ -20,7 +20,7 @@ pub use self::hasher::{KeyedHasher, KeyedState};
 pub(crate) use self::key_queues::{KeyQueues, Place};
 pub(crate) use self::lock::{Held, Lock, lock};
 pub(crate) use self::numbered::Numbered;
-pub(crate) use self::ownership::{OwnState, Survivors, count_handles};
+pub(crate) use self::ownership::{OwnState, Survivors, count_handles, note_losses};
 pub use self::ownership::{count_handle, owns_all_handles};
 pub(crate) use self::permits::{Acquire, Permit, Permits};
 pub use self::run_to_completion::RunToCompletion;

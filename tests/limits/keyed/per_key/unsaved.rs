@@ -63,6 +63,24 @@ async fn a_writer_is_kept_while_it_has_pending_items_or_clones<R: Runtime>(rt: R
     assert_eq!(writers.len(), 1);
 }
 
+async fn one_writer_that_has_lost_a_put_is_kept_so_that_a_shutdown_fails<R: Runtime>(rt: R) {
+    let writers = PerKey::<u32, _>::builder(&rt).build(|rt, _| {
+        let insert = async |rows: Vec<u32>| rows[0].is_multiple_of(2).then_some(()).ok_or("odd");
+        BatchWriter::builder(rt, 10).build(insert, |_| true).map(Arc::new)
+    });
+    let writers = writers.unwrap();
+    for tenant in 1..=100 {
+        writers.get(&tenant).unwrap().try_put(tenant).unwrap();
+    }
+
+    keep_busy(&rt, &writers, 80).await;
+    let mut lost = 0;
+    for writer in writers.all_parts() {
+        lost += writer.shutdown(MINUTE).await.map_or_else(|error| error.discarded, |()| 0);
+    }
+    assert_eq!((lost, writers.len()), (1, 2));
+}
+
 async fn a_debouncer_is_kept_while_it_has_unsaved_values<R: Runtime>(rt: R) {
     let sink = Sink::new(&rt);
     let stored = Arc::clone(&sink.stored);
@@ -85,5 +103,6 @@ async fn a_debouncer_is_kept_while_it_has_unsaved_values<R: Runtime>(rt: R) {
 in_virtual_time!(
     seeds = 3;
     a_writer_is_kept_while_it_has_pending_items_or_clones,
+    one_writer_that_has_lost_a_put_is_kept_so_that_a_shutdown_fails,
     a_debouncer_is_kept_while_it_has_unsaved_values,
 );

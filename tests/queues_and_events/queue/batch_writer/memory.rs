@@ -5,6 +5,7 @@ use std::sync::Arc;
 use allocation_counter::measure;
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
+use mtaio::RuntimeExt;
 use mtaio::queue::BatchWriter;
 use mtaio_sim::Sim;
 use mtaio_test::{grows_with_the_work, ms};
@@ -86,7 +87,8 @@ fn writes_that_time_out_in_an_outage_leave_nothing_behind() {
             join_all((0..10).map(|_| writer.write(Arc::clone(&item), SECOND))).await;
         }
 
-        assert_eq!((writer.stats().pending, Arc::strong_count(&item)), (2, 3));
+        rt.sleep(HOUR).await;
+        assert_eq!((writer.stats().pending, Arc::strong_count(&item)), (0, 1));
         writer.shutdown(SECOND).await.unwrap();
     });
 }

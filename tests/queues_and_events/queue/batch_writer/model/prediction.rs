@@ -82,6 +82,8 @@ pub(super) struct Model {
     size: usize,
     suspects: Vec<u32>,
     is_unblocking: bool,
+    /// How many more refused calls a shutdown may discard whole.
+    skips: u8,
     run: usize,
     run_began: Option<Duration>,
     /// The start and the length of the backoff after a discard.
@@ -230,6 +232,10 @@ impl Model {
         Some(item) <= self.last_sent
     }
 
+    fn is_abandoned(&self, plan: &Plan, item: u32) -> bool {
+        plan.is_write(item) && self.outcomes[item as usize].is_some()
+    }
+
     fn is_closed(&self, plan: &Plan) -> bool {
         self.now >= plan.closed
     }
@@ -287,10 +293,13 @@ impl Model {
             || Some(oldest) <= self.last_hurried.max(self.last_sent);
         let filled = (!is_urgent).then(|| self.since[oldest as usize] + plan.max_delay);
 
-        let after_run = self.run_backoff.map(|(began, delay)| {
-            let delay = if self.is_awaited(plan) { delay.min(plan.first_backoff) } else { delay };
-            (began + delay).min(self.end_of_run_backoffs(plan))
-        });
+        let planned = plan.item(oldest);
+        let halfway = match planned.limit {
+            None => Duration::MAX,
+            Some(_) if self.is_abandoned(plan, oldest) => self.now,
+            Some(limit) => planned.at + limit / 2,
+        };
+        let after_run = self.end_of_run_backoff(plan).map(|end| end.min(halfway));
         let times = [filled, after_run, self.retry_due(plan), Some(self.paused_until)];
         Some(times.into_iter().flatten().fold(self.now, Duration::max))
     }
@@ -310,6 +319,12 @@ impl Model {
         }
         let jitter = delay.min((self.paused_until - failed) / 2);
         Some((failed + delay).max(self.paused_until + jitter))
+    }
+
+    fn end_of_run_backoff(&self, plan: &Plan) -> Option<Duration> {
+        let (began, delay) = self.run_backoff?;
+        let delay = if self.is_awaited(plan) { delay.min(plan.first_backoff) } else { delay };
+        Some((began + delay).min(self.end_of_run_backoffs(plan)))
     }
 
     fn end_of_run_backoffs(&self, plan: &Plan) -> Duration {
@@ -344,12 +359,16 @@ impl Model {
     }
 
     fn form_batch(&mut self, plan: &Plan) {
-        if self.run_backoff.take().is_some() && self.now >= self.end_of_run_backoffs(plan) {
+        let is_early = self.end_of_run_backoff(plan).is_some_and(|end| self.now < end);
+        if self.run_backoff.take_if(|_| !is_early).is_some()
+            && self.now >= self.end_of_run_backoffs(plan)
+        {
             self.size = self.part(plan);
         }
 
         let candidates = if self.suspects.is_empty() { &self.pending } else { &self.suspects };
-        self.batch = candidates.iter().copied().take(self.size).collect();
+        self.batch =
+            candidates.iter().copied().take(if is_early { 1 } else { self.size }).collect();
         while self.batch.len() > 1 && plan.weight(&self.batch) > plan.max_weight {
             self.batch.pop();
         }
@@ -365,10 +384,19 @@ impl Model {
         self.stage = Stage::Idle;
         self.failed += u64::from(reply != Reply::Stored);
         match reply {
-            Reply::Stored => self.succeed(plan, took),
-            Reply::Invalid => self.refuse(plan),
-            Reply::RetryAfter(pause) => self.fail(plan, took, pause, false),
-            Reply::Down | Reply::GiveUp => self.fail(plan, took, Duration::ZERO, has_overflowed),
+            Reply::Stored => return self.succeed(plan, took),
+            Reply::Invalid => return self.refuse(plan, took),
+            Reply::RetryAfter(pause) => self.fail(plan, took, pause, None),
+            Reply::Down | Reply::GiveUp | Reply::Panic => {
+                self.fail(plan, took, Duration::ZERO, Some(has_overflowed))
+            }
+        }
+
+        let pending = self.pending.iter().copied();
+        let abandoned = Vec::from_iter(pending.take_while(|item| self.is_abandoned(plan, *item)));
+        if !abandoned.is_empty() {
+            self.batch = abandoned;
+            self.discard(plan, |_| Outcome::TimedOut { was_sent: true });
         }
     }
 
@@ -378,6 +406,10 @@ impl Model {
         self.retry_time = Duration::ZERO;
         self.run = 0;
         self.run_began = None;
+        self.run_backoff = None;
+        if self.size == plan.max_size && self.suspects.is_empty() {
+            self.skips = 8;
+        }
 
         self.suspects.retain(|item| !self.batch.contains(item));
         if self.suspects.is_empty() {
@@ -387,10 +419,19 @@ impl Model {
         self.end_batch(plan, |_| Outcome::Stored);
     }
 
-    fn refuse(&mut self, plan: &Plan) {
+    fn refuse(&mut self, plan: &Plan, took: Duration) {
         self.retry_time = Duration::ZERO;
+        let has_write = self.batch.iter().any(|item| plan.is_write(*item));
+        let later_calls = (self.pending.len() - self.batch.len()).div_ceil(plan.max_size) as u32;
+        let needed = (later_calls + 1) * took.min(self.call_time.unwrap_or_default());
+        let is_late = self.is_closed(plan) && later_calls > 0 && self.now + needed >= plan.deadline;
+        let is_skipped = is_late && self.batch.len() > 1 && !has_write && self.skips > 0;
+        if is_skipped || self.run_backoff.is_some() {
+            self.skips -= u8::from(is_skipped);
+            return self.discard(plan, |_| Outcome::TimedOut { was_sent: true });
+        }
+
         if plan.max_retry_time != Some(Duration::ZERO) {
-            let has_write = self.batch.iter().any(|item| plan.is_write(*item));
             if self.batch.len() > if has_write { 1 } else { self.part(plan) } {
                 return self.halve();
             }
@@ -409,7 +450,8 @@ impl Model {
         self.discard(plan, |_| outcome);
     }
 
-    fn fail(&mut self, plan: &Plan, took: Duration, pause: Duration, has_overflowed: bool) {
+    /// `has_overflowed` is `None` after a `RetryAfter`, which never starts a search.
+    fn fail(&mut self, plan: &Plan, took: Duration, pause: Duration, has_overflowed: Option<bool>) {
         let delay = self.draw_backoff(plan);
         self.paused_until = self.now + pause;
         if pause <= delay {
@@ -422,10 +464,17 @@ impl Model {
 
         self.stage = Stage::BackingOff { failed: self.now, delay };
         let is_stuck = plan.max_retry_time.is_none() && self.retry_time >= 10 * MINUTE;
-        if (is_stuck || self.is_unblocking) && has_overflowed && self.is_filled_by_try_put(plan) {
+        let Some(has_overflowed) = has_overflowed else { return };
+        let is_ending = self.is_closed(plan) && self.now + 30 * SECOND >= plan.deadline;
+        let is_losing_items = is_ending || (has_overflowed && self.is_filled_by_try_put(plan));
+        if (is_stuck || self.is_unblocking) && is_losing_items {
+            self.is_backoff_ended |= is_ending;
             if self.batch.len() > 1 {
                 self.is_unblocking = true;
                 self.halve();
+            } else if is_ending {
+                self.retry_time = Duration::ZERO;
+                self.discard(plan, |_| Outcome::TimedOut { was_sent: true });
             } else if !plan.is_write(self.batch[0]) {
                 self.discard(plan, |_| Outcome::Accepted);
             }
