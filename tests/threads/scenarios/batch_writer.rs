@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use futures_util::FutureExt;
 use mtaio::queue::{BatchWriter, BatchWriterBuilder, PutError};
 use mtaio::time::Backoff;
-use mtaio_threads::{Counter, NEVER, Result, Rt, check, on_threads, race, switch};
+use mtaio_threads::{Counter, MS, NEVER, Result, Rt, check, on_threads, race, switch};
 
 /// Adds up the items that were written. Each item is another power of two.
 #[derive(Clone, Default)]
@@ -167,6 +167,22 @@ fn dropping_the_last_clone_ends_the_task() {
     check(async |rt| {
         let writer = Sink::default().writer(builder(&rt, 9))?;
         on_threads([writer.clone(), writer], async |writer| writer.try_put(1).unwrap());
+        Ok(())
+    });
+}
+
+#[test]
+fn writes_that_set_the_alarm_concurrently_both_time_out() {
+    check(async |rt| {
+        let rt = rt.with_system_timers();
+        let hang = |_: Vec<u32>| std::future::pending::<std::result::Result<(), String>>();
+        let writer = builder(&rt, 2).timeout(NEVER).build(hang, |_| false)?;
+
+        on_threads([1, 2], async |limit| {
+            assert!(writer.write(limit, MS * limit).await.is_err());
+            assert!(rt.elapsed() >= MS * limit);
+        });
+        writer.shutdown(MS).await?;
         Ok(())
     });
 }

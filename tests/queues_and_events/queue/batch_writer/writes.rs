@@ -2,6 +2,7 @@
 
 use std::error::Error;
 use std::pin::pin;
+use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -10,7 +11,10 @@ use mtaio::queue::{BatchWriter, PutError};
 use mtaio::time::Deadline;
 use mtaio::{Retryable, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
-use mtaio_test::{Rng, lets_others_run, ms, on_every_runtime, poll_once};
+use mtaio_test::{
+    Host, Rng, SmolOwn, block_on, in_virtual_time, lets_others_run, ms, on_every_runtime,
+    poll_once, watched,
+};
 
 use super::{HOUR, MINUTE, Reply, SECOND, Sink, fill};
 
@@ -32,8 +36,6 @@ async fn each_write_gets_its_own_result_and_keeps_its_place<R: Runtime>(rt: R) {
     assert_eq!(sink.stored.all(), Vec::from_iter((0..25).filter(|item| !is_bad(item))));
     writer.shutdown(HOUR).await.expect("each write should have reported its own loss");
 }
-
-on_every_runtime!(each_write_gets_its_own_result_and_keeps_its_place);
 
 #[test]
 fn writes_that_wait_for_room_keep_their_order_even_if_they_are_not_polled() {
@@ -89,6 +91,76 @@ fn a_write_that_ends_early_withdraws_its_item_unless_it_was_sent() {
 
         writer.shutdown(MINUTE).await.unwrap();
         assert_eq!((sink.batches(), writer.stats().rejected), (vec![vec![1]], 2));
+    });
+}
+
+async fn each_write_ends_at_its_own_limit<R: Runtime>(rt: R) {
+    let (writer, _) = Sink::attach(&rt, BatchWriter::builder(&rt, 3), |_| (HOUR, Reply::Stored));
+    let writes = [(0, 9), (0, 2), (1, 7), (1, 0), (3, 1), (5, 2), (20, 1)].map(|(start, limit)| {
+        let clock = rt.clone();
+        let writer = writer.clone();
+        // Each has its own task, so that no other write causes a poll.
+        rt.spawn(async move {
+            clock.sleep(start * SECOND).await;
+            let began = clock.now();
+            writer.write(0, limit * SECOND).await.unwrap_err();
+            assert_eq!((clock.now() - began).as_secs(), u64::from(limit));
+        })
+    });
+    assert!(join_all(writes).await.iter().all(Result::is_ok));
+    writer.shutdown(SECOND).await.unwrap();
+}
+
+in_virtual_time!(seeds = 10; each_write_ends_at_its_own_limit);
+
+/// On a real clock, the writes share a timer. One that this timer missed would wait for an hour.
+async fn writes_with_different_limits_all_time_out_and_none_early<R: Runtime>(rt: R) {
+    let builder = BatchWriter::builder(&rt, 3).timeout(HOUR);
+    let (writer, _) = Sink::attach(&rt, builder, |_| (HOUR, Reply::Stored));
+    let mut patient = pin!(writer.write(0, HOUR));
+    assert!(poll_once(&mut patient).await.is_pending());
+
+    let writes = [(0, 30), (0, 5), (1, 20), (1, 0), (10, 1), (50, 5)].map(|(start, limit)| {
+        let clock = rt.clone();
+        let writer = writer.clone();
+        rt.spawn(async move {
+            clock.sleep(ms(start)).await;
+            let began = clock.now();
+            assert!(is_timed_out(&writer.write(1, ms(limit)).await.unwrap_err()));
+            assert!(clock.now() - began >= ms(limit));
+        })
+    });
+    assert!(join_all(writes).await.iter().all(Result::is_ok));
+    Deadline::after(&rt, ms(5)).attach(writer.write(2, HOUR)).await.unwrap_err();
+
+    writer.shutdown(ms(1)).await.unwrap();
+    assert!(!patient.await.unwrap_err().is_retryable());
+}
+
+on_every_runtime!(
+    each_write_gets_its_own_result_and_keeps_its_place,
+    writes_with_different_limits_all_time_out_and_none_early,
+);
+
+#[test]
+fn a_write_times_out_while_a_call_blocks_its_thread() {
+    watched("a_write_times_out_while_a_call_blocks_its_thread", || {
+        SmolOwn::run(async |rt| {
+            let barrier = Arc::new(Barrier::new(2));
+            let in_call = Arc::clone(&barrier);
+            let write = async move |_: Vec<u32>| {
+                in_call.wait();
+                in_call.wait();
+                anyhow::Ok(())
+            };
+            let writer = BatchWriter::builder(&rt, 1).build(write, |_| false).unwrap();
+            fill(&writer, [1]);
+
+            barrier.wait();
+            assert!(!block_on(writer.write(2, ms(5))).unwrap_err().was_sent());
+            barrier.wait();
+            writer.shutdown(HOUR).await.unwrap();
+        });
     });
 }
 
