@@ -33,6 +33,27 @@ fn is_invalid(error: &anyhow::Error) -> bool {
     matches!(find_cause(error.as_ref()), Some(Status(400 | 413 | 422)))
 }
 
+/// Drops the lines that a response such as `{"invalid_lines": [0, 7]}` names. That takes one more
+/// request, while the writer's search takes many, and can cost valid events in an overload.
+async fn without_invalid_lines(
+    lines: Vec<String>,
+    response: reqwest::Response,
+) -> Option<Vec<String>> {
+    let body: serde_json::Value = serde_json::from_slice(&response.bytes().await.ok()?).ok()?;
+    let invalid = body["invalid_lines"].as_array()?;
+
+    let mut valid = Vec::new();
+    for (index, line) in (0_u64..).zip(lines) {
+        if invalid.iter().any(|named| named.as_u64() == Some(index)) {
+            // The writer counts this line as written, so report it here, or save it.
+            eprint!("dropped an invalid event: {line}");
+        } else {
+            valid.push(line);
+        }
+    }
+    Some(valid)
+}
+
 /// Each item is one line, and ends with a newline.
 fn http_writer(rt: &Tokio, url: reqwest::Url) -> anyhow::Result<BatchWriter<String>> {
     // Keep redirects off, and accept only a 2xx. After a 301, 302 or 303, reqwest would send a
@@ -40,10 +61,23 @@ fn http_writer(rt: &Tokio, url: reqwest::Url) -> anyhow::Result<BatchWriter<Stri
     // treats the redirect itself as a success.
     let client = reqwest::Client::builder().redirect(reqwest::redirect::Policy::none()).build()?;
     let clock = rt.clone();
-    let upload = async move |lines: Vec<String>| {
+    let post = move |lines: &[String]| {
         let request = client.post(url.clone()).header("content-type", "application/x-ndjson");
-        let response = request.body(lines.concat()).send().await;
-        check(&clock, &response.map_err(reqwest::Error::without_url)?) // A URL can hold a key.
+        request.body(lines.concat()).send()
+    };
+    let upload = async move |lines: Vec<String>| {
+        // A URL can hold a key, so keep it out of the errors.
+        let response = post(&lines).await.map_err(reqwest::Error::without_url)?;
+        let result = check(&clock, &response);
+        if !result.as_ref().is_err_and(|error| error.is::<Status>() && is_invalid(error)) {
+            return result;
+        }
+
+        match without_invalid_lines(lines, response).await {
+            None => result, // The writer searches for them.
+            Some(valid) if valid.is_empty() => Ok(()),
+            Some(valid) => check(&clock, &post(&valid).await.map_err(reqwest::Error::without_url)?),
+        }
     };
 
     let writer = BatchWriter::builder(rt, 500)

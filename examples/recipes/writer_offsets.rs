@@ -10,7 +10,7 @@ use mtaio::queue::BatchWriter;
 /// After an error, read from the last committed offset.
 async fn store(rows: &BatchWriter<String>, records: &[String], end: u64) -> anyhow::Result<()> {
     // A long run of invalid records takes 30 s, and a call per record. A consumer whose writes have
-    // less time would repeat its chunk forever.
+    // less than twice that time can retry its chunk many times.
     let writes = records.iter().map(|record| rows.write(record.clone(), Duration::from_secs(600)));
     for (record, result) in records.iter().zip(join_all(writes).await) {
         match result {

@@ -64,6 +64,13 @@ mod reqwest {
         }
 
         pub(super) async fn send(self) -> Result<Response, Error> {
+            let invalid = self.0.lines().enumerate().filter(|(_, line)| *line == "invalid");
+            let invalid = Vec::from_iter(invalid.map(|(index, _)| index));
+            if !invalid.is_empty() {
+                let body = format!(r#"{{"invalid_lines": {invalid:?}}}"#);
+                return Ok(http::Response::builder().status(422).body(body).unwrap().into());
+            }
+
             let lines = Vec::from_iter(self.0.lines().filter_map(first_number));
             let (status, retry_after) = if let Some((status, is_paused)) = FORCED.get() {
                 (status, is_paused.then_some(60))
@@ -171,6 +178,18 @@ async fn an_event_that_exceeds_the_apis_limit_is_the_only_loss() {
     }
     assert_eq!(events.shutdown(SECOND).await.unwrap_err().discarded, 1);
     assert_stored(0..2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn lines_that_the_api_names_as_invalid_cost_no_search_and_no_valid_event() {
+    let events = start();
+    for id in 0..250 {
+        events.try_put("invalid\n".to_owned()).unwrap();
+        events.try_put(line(id, 0)).unwrap();
+    }
+    events.shutdown(SECOND).await.unwrap();
+    assert_stored(0..250);
+    assert_eq!(events.stats().calls, 1);
 }
 
 #[tokio::test(start_paused = true)]

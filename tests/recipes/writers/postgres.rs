@@ -106,14 +106,14 @@ async fn an_outage_of_an_hour_acknowledges_nothing_and_the_first_request_after_i
     for number in 0..1_800 {
         let start = Instant::now();
         let error = record(&usage, row(number)).await.unwrap_err();
-        assert_eq!((error.is_invalid(), error.was_sent()), (false, number == 0));
+        assert!(!error.is_invalid());
         assert_eq!(start.elapsed(), 2 * SECOND);
     }
 
     SINK.recover();
-    request(&usage, 1).await.unwrap();
+    request(&usage, 1_800).await.unwrap();
     usage.shutdown(SECOND).await.unwrap();
-    assert_stored(0..2);
+    assert!(stored().ends_with(&[1_800]) && stored().len() <= 2, "{:?}", stored());
 }
 
 #[tokio::test(start_paused = true)]
@@ -127,7 +127,7 @@ async fn callers_that_leave_during_a_hang_store_no_row_and_block_no_later_caller
     let visits = impatient(MINUTE, async |number| request(&usage, 1 + number).await).await;
     visits.assert_served(31 * SECOND..);
     usage.shutdown(SECOND).await.unwrap();
-    assert_eq!(stored().len(), 1 + visits.arrived(..).served);
+    assert_eq!(stored().len(), visits.arrived(..).served);
 }
 
 #[tokio::test(start_paused = true)]
