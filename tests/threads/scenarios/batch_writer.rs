@@ -175,14 +175,16 @@ fn dropping_the_last_clone_ends_the_task() {
 fn writes_that_set_the_alarm_concurrently_both_time_out() {
     check(async |rt| {
         let rt = rt.with_system_timers();
-        let hang = |_: Vec<u32>| std::future::pending::<std::result::Result<(), String>>();
-        let writer = builder(&rt, 2).timeout(NEVER).build(hang, |_| false)?;
+        // The writes wait in the backoff after the first call, which only the shutdown ends.
+        let calls = Counter::default();
+        let write = async move |_| if calls.increment() == 1 { Err("down") } else { Ok(()) };
+        let writer = builder(&rt, 2).build(write, |_| false)?;
 
         on_threads([1, 2], async |limit| {
             assert!(writer.write(limit, MS * limit).await.is_err());
             assert!(rt.elapsed() >= MS * limit);
         });
-        writer.shutdown(MS).await?;
+        writer.shutdown(NEVER).await?;
         Ok(())
     });
 }
