@@ -5,9 +5,10 @@ use std::sync::Arc;
 use allocation_counter::measure;
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
+use mtaio::RuntimeExt;
 use mtaio::queue::BatchWriter;
 use mtaio_sim::Sim;
-use mtaio_test::grows_with_the_work;
+use mtaio_test::{grows_with_the_work, ms};
 use mtaio_tokio::Tokio;
 
 use super::{HOUR, SECOND};
@@ -61,6 +62,22 @@ fn many_waiting_puts_writes_and_flushes_take_linear_time() {
 }
 
 #[test]
+fn a_flush_that_keeps_timing_out_behind_a_backlog_takes_linear_time() {
+    grows_with_the_work("flushes that time out", |items| {
+        Sim::run(0, async |rt| {
+            let fail = async |_: Vec<usize>| Err::<(), _>("down");
+            let builder = BatchWriter::builder(&rt, 1).max_pending(items);
+            let writer = builder.build(fail, |_| false).unwrap();
+            for item in 0..items {
+                writer.try_put(item).unwrap();
+                assert_eq!(writer.flush(ms(1)).await.unwrap_err().pending, item + 1);
+            }
+            writer.shutdown(SECOND).await.unwrap_err();
+        });
+    });
+}
+
+#[test]
 fn writes_that_time_out_in_an_outage_leave_nothing_behind() {
     Sim::run(0, async |rt| {
         let fail = async |_: Vec<Arc<()>>| Err::<(), _>("down");
@@ -70,7 +87,8 @@ fn writes_that_time_out_in_an_outage_leave_nothing_behind() {
             join_all((0..10).map(|_| writer.write(Arc::clone(&item), SECOND))).await;
         }
 
-        assert_eq!((writer.stats().pending, Arc::strong_count(&item)), (2, 3));
+        rt.sleep(HOUR).await;
+        assert_eq!((writer.stats().pending, Arc::strong_count(&item)), (0, 1));
         writer.shutdown(SECOND).await.unwrap();
     });
 }
