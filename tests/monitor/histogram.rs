@@ -189,3 +189,28 @@ fn seeds() -> u64 {
     let factor = std::env::var("MTAIO_SIM_SEEDS").ok().and_then(|factor| factor.parse().ok());
     2 * factor.unwrap_or(1)
 }
+
+#[test]
+fn counts_are_exact_for_values_in_any_order_and_for_any_number_of_bounds() {
+    let mut rng = mtaio_test::Rng::new(0);
+    for count in [0, 1, 15, 600] {
+        let bounds = Vec::from_iter((0..count).map(|power| 1e-3 * 1.05_f64.powi(power)));
+        let options = HistogramOptions::new().bounds(bounds.clone());
+        let mut values =
+            Vec::from_iter((0..3_000).map(|_| 1e-12 * (rng.below(700) as f64 / 10.0).exp()));
+        values.extend(bounds.iter().rev().chain(&bounds));
+
+        let shuffled = Histogram::new(&options).unwrap();
+        values.iter().for_each(|value| shuffled.record(*value));
+        values.sort_by(f64::total_cmp);
+        let sorted = Histogram::new(&options).unwrap();
+        values.iter().for_each(|value| sorted.record(*value));
+
+        for (bound, count) in shuffled.value().buckets() {
+            assert_eq!(count as usize, values.partition_point(|value| *value <= bound));
+        }
+        for percent in (0..=100).map(f64::from) {
+            assert_eq!(shuffled.total().percentile(percent), sorted.total().percentile(percent));
+        }
+    }
+}
