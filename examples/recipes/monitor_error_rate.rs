@@ -1,5 +1,5 @@
 // Four alert rules that suit an HTTP service. The first three read the requests that a
-// `MetricsLayer` counts, and never fire without one.
+// `MetricsLayer` counts. Without one, the monitor raises an `unknown_metric` warning.
 //
 // `errors` fires when over 5% of the last minute's requests have failed, for two minutes. `dropped`
 // does the same for over 20% of dropped requests, whose client disconnected or whose handler
@@ -7,7 +7,7 @@
 // `runtime_blocked` fires when a task blocks the runtime.
 //
 // With `MetricsLayer::opentelemetry`, use `http_server_request_duration_seconds_count` and
-// `matching("error_type", "5..|_OTHER")`, or `"cancelled"` for dropped requests.
+// `matching("error_type", "5xx|_OTHER")`, or `"cancelled"` for dropped requests.
 //
 // To count a panic as an error, turn it into a 500 inside the `MetricsLayer`, as tower-http's
 // `CatchPanicLayer` does.
@@ -35,7 +35,7 @@ async fn main() -> anyhow::Result<()> {
             .keep_for(minute)
             .severity(Severity::Critical)
     };
-    let errors = share("errors", "5..|error", 0.05).recovery_threshold(0.02);
+    let errors = share("errors", "5xx|error", 0.05).recovery_threshold(0.02);
     // Clients that hedge or cancel their calls cause dropped requests even if nothing is wrong.
     // Keep these thresholds above your normal share, and alert on latency to catch rarer hangs.
     let dropped = share("dropped", "dropped", 0.2).recovery_threshold(0.15);

@@ -14,7 +14,7 @@ fn failing_routes() -> [Rule; 2] {
             .for_at_least(2 * minute)
             .keep_for(minute)
     };
-    let errors = share("route_errors", "5..|error", 0.2).recovery_threshold(0.1);
+    let errors = share("route_errors", "5xx|error", 0.2).recovery_threshold(0.1);
     let dropped = share("route_dropped", "dropped", 0.5).recovery_threshold(0.4);
     [
         errors.message("a high share of requests fails"),

@@ -5,11 +5,15 @@ use super::span::has_subscriber;
 use crate::contain::{contain, discard};
 
 /// Prints that `component` was dropped with `items`, unless a subscriber gets the same warning.
-#[cold]
 pub(crate) fn print_dropped(component: &'static str, items: usize) {
+    print_loss(component, items, "await its `shutdown` first");
+}
+
+/// Like [`print_dropped`], with advice of the component's own.
+#[cold]
+pub(crate) fn print_loss(component: &'static str, items: usize, advice: &'static str) {
     let print = || {
         if !has_subscriber() {
-            let advice = "await its `shutdown` first";
             eprintln!("mtaio: a {component} was dropped with {items} pending item(s): {advice}");
         }
     };

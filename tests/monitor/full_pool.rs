@@ -69,6 +69,7 @@ fn the_first_readings_after_a_stall_resolve_no_alert_for_lack_of_data() {
     sim(|rt| async move {
         let rt = Pool::on(&rt);
         let registry = Registry::new();
+        registry.gauge("level", "A level.").unwrap();
         let latency = registry.histogram("latency_seconds", "Latency.").unwrap();
         let minute = SECOND * 60;
         let monitor = monitor(&rt, &registry)

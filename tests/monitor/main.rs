@@ -13,6 +13,8 @@ mod allocations;
 mod cache_nodes;
 mod cgroups;
 mod collectors;
+mod dead_rules;
+mod delivery;
 mod exposition;
 mod full_pool;
 mod histogram;

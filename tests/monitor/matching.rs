@@ -70,7 +70,7 @@ async fn patterns_select_whole_values<R: Runtime>(rt: R) {
     let all = ["", "\n", "/users/{id}", "50", "500", "5000", "e\u{301}", "error", "é", "🦀"];
     let cases: [(&str, &[&str]); 13] = [
         (FAILED, &["500", "error"]),
-        ("5xx", &[]),
+        ("5xx", &["500"]),
         ("5.. | error", &[]),
         ("ERROR|rror|erro", &[]),
         ("500|5..|500", &["500"]),

@@ -154,7 +154,6 @@ program!(monitor_latency);
 program!(monitor_routes);
 program!(monitor_hung_call);
 program!(monitor_stopped_loop);
-program!(monitor_pager);
 program!(monitor_collector);
 program!(monitor_progress);
 program!(tracing_names, "standalone_crate");

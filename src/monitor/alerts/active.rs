@@ -9,7 +9,7 @@ use super::rule::{Observation, Rule};
 use crate::monitor::metrics::snapshot::{Labels, Pair};
 
 /// How much longer an alert fires if its rule can't read a metric. Without a limit, a source that
-/// has lost a field for good would never resolve it.
+/// has lost a field for good would never resolve it. A pending alert is kept for as long.
 pub(super) const MAX_HOLD: Duration = Duration::from_secs(3_600);
 
 /// A series for which a rule's condition has become true.
@@ -23,8 +23,10 @@ pub(crate) struct Active {
 
 #[derive(Clone, Copy)]
 enum State {
-    /// The condition is true, but not yet for `for_at_least`.
-    Pending,
+    /// The condition is true, but not yet for `for_at_least`. The time of `gaps` doesn't count.
+    Pending { gaps: Duration },
+    /// The alert is pending, and the rule has been unable to read a metric `since` then.
+    Paused { since: Instant, earlier_gaps: Duration },
     /// The condition is true.
     Firing,
     /// The rule has been unable to read a metric `since` then. The alert keeps firing.
@@ -57,7 +59,7 @@ pub(super) struct Evaluation<'a> {
 
 impl Active {
     pub(super) const fn pending(since: Instant) -> Self {
-        Self { since, state: State::Pending, alert: None }
+        Self { since, state: State::Pending { gaps: Duration::ZERO }, alert: None }
     }
 
     pub(super) const fn is_inactive(&self) -> bool {
@@ -100,7 +102,7 @@ impl Active {
     }
 
     fn condition(&self, observation: Option<&Observation>, is_blind: bool) -> Condition {
-        let is_pending = matches!(self.state, State::Pending);
+        let is_pending = matches!(self.state, State::Pending { .. } | State::Paused { .. });
         match observation.map(|it| if is_pending { it.fires } else { it.keeps_firing }) {
             Some(true) => Condition::True,
             _ if is_blind => Condition::Unknown,
@@ -110,17 +112,27 @@ impl Active {
 
     fn next_state(&self, condition: Condition, now: &Evaluation<'_>) -> State {
         use Condition::{False, True, Unknown};
-        use State::{Firing, Held, Inactive, Pending, Recovering};
+        use State::{Firing, Held, Inactive, Paused, Pending, Recovering};
 
         let at = now.at;
+        let pending_or_firing = |gaps| {
+            let is_due = at - self.since >= now.rule.for_at_least + gaps;
+            if is_due { Firing } else { Pending { gaps } }
+        };
         match (self.state, condition) {
-            (Pending, True) if at - self.since < now.rule.for_at_least => Pending,
-            (Pending | Firing | Held { .. } | Recovering { .. }, True) => Firing,
-            (Pending, False | Unknown) | (Inactive, _) => Inactive,
+            (Pending { gaps }, True) => pending_or_firing(gaps),
+            (Pending { gaps }, Unknown) => Paused { since: at, earlier_gaps: gaps },
+            (Paused { since, earlier_gaps }, True) => {
+                pending_or_firing(earlier_gaps + (at - since))
+            }
+            (Firing | Held { .. } | Recovering { .. }, True) => Firing,
+            (Pending { .. } | Paused { .. }, False) | (Inactive, _) => Inactive,
             (Firing, Unknown) => Held { since: at },
             (Firing, False) => Recovering { since: at, false_since: at },
             (Held { since }, False) => Recovering { since, false_since: at },
-            (Held { .. }, Unknown) | (Recovering { .. }, False | Unknown) => self.state,
+            (Paused { .. } | Held { .. }, Unknown) | (Recovering { .. }, False | Unknown) => {
+                self.state
+            }
         }
     }
 
@@ -156,13 +168,14 @@ impl State {
         let keep_for = now.rule.keep_for;
         let is_held_too_long = |since| now.at - since >= keep_for + MAX_HOLD;
         match self {
+            Self::Paused { since, .. } => now.at - since >= MAX_HOLD,
             Self::Held { since } => is_held_too_long(since),
             Self::Recovering { since, false_since } => {
                 let has_recovered =
                     condition == Condition::False && now.at - false_since >= keep_for;
                 has_recovered || is_held_too_long(since)
             }
-            Self::Pending | Self::Firing | Self::Inactive => false,
+            Self::Pending { .. } | Self::Firing | Self::Inactive => false,
         }
     }
 }

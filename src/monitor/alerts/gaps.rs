@@ -56,6 +56,11 @@ impl Gaps {
         rule.metrics().find_map(|(name, _)| self.causes.get(name))
     }
 
+    /// Returns whether the system reports this metric, or has a reason not to.
+    pub(super) fn is_of_system(&self, name: &str) -> bool {
+        self.supported.contains(name) || self.causes.contains_key(name)
+    }
+
     /// Records that the reading at `at` was overdue, which left a gap in all metrics.
     pub(super) const fn end_stall(&mut self, at: Instant) {
         self.stall_end = Some(at);

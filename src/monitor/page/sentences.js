@@ -201,13 +201,13 @@ const EVENTS = {
   "has store errors": events('got {store error}'),
   "can't push scheduled jobs": events('failed to push a scheduled job {time}'),
 
-  "drops alerts because their handlers are slow": events('dropped {alert}', ', because its handlers were too slow'),
+  "drops alerts because their handlers are slow or fail": events('dropped {alert}', ', because its handlers were too slow or failed'),
   "has alert handlers that fail": events('had {handler call} fail'),
   "has no room for the history of all series": events('dropped {value}', ', because its history was full'),
   "can't read the system": events('failed to read the system {time}'),
   "merges series that exceed their metric's limit":
     events('used an overflow series {time}', ', because a metric had too many series'),
-  "omits invalid metrics": events('omitted an invalid metric {time}'),
+  "omits invalid metrics or values": events('omitted an invalid metric or value {time}'),
   "omits collectors that panic": events('omitted a collector that panicked {time}'),
 };
 

@@ -34,6 +34,7 @@ fn a_rule_that_cannot_read_the_system_warns_once_an_hour() {
     let warning = "WARN [] a rule can't read the system, so it misses new incidents, and its alerts \
         keep firing for up to an hour rule=\"system_load1\" \
         error=\"`load` is unavailable: too many open files\"";
+    let lines = Vec::from_iter(lines.iter().filter(|line| !line.contains("unknown_metric")));
     assert_eq!(lines, [warning; 2]);
 }
 

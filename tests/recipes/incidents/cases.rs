@@ -83,7 +83,7 @@ pub(super) static INCIDENTS: [Incident; 56] = [
     ("client 503", |it| http::client(it, 503), Some("HostFails"), Shows),
     ("client 401", |it| http::client(it, 401), Some("ClientCallsFail"), Shows),
     ("client hangs callers leave", |it| http::client(it, HANG), Some("ClientCallsFail"), Shows),
-    ("monitor pager fails", |it| monitoring::pager(it, Fail), Some("MonitoringIsBroken"), Misses),
+    ("monitor pager fails", |it| monitoring::pager(it, Fail), Some("MonitoringIsBroken"), Shows),
     ("monitor pager hangs", |it| monitoring::pager(it, Hang), None, Misses),
     ("monitor stops", monitoring::monitor_stops, Some("MonitoringIsBroken"), Misses),
     ("monitor collector panics", monitoring::collector_panics, Some("MonitoringIsBroken"), Shows),

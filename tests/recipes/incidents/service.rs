@@ -171,6 +171,8 @@ fn monitor(clock: &Clock, registry: &Registry, pager: &Arc<OnceLock<Fault>>) -> 
     let age = Signal::value("mtaio_supervisor_oldest_call_seconds");
     let hung = Rule::above("hung", age, (10 * MINUTE).as_secs_f64());
     let [errors, dropped] = guide::rules();
+    // Most services have no `MetricsLayer`, so the metric of these two rules would be unknown.
+    registry.counters("http_server_requests_total", "Requests.", ["method", "route", "status"])?;
     let monitor = Monitor::builder(&clock.rt).registry(registry).without_system();
 
     let clock = clock.clone();

@@ -6,6 +6,5 @@ mod printed;
 mod error_rate;
 mod hang;
 mod metrics;
-mod pager;
 mod routes;
 mod stopped_loop;

@@ -15,6 +15,7 @@ mod keyed;
 mod layered_cache;
 mod lease;
 mod limit;
+mod monitor;
 mod observable;
 mod pipeline;
 mod policy;
