@@ -7,6 +7,7 @@ use futures_util::stream::{Fuse, StreamExt as _};
 use mtaio_runtime::{Coop, Instant, Runtime};
 use pin_project_lite::pin_project;
 
+use super::source::{Stop, read_ready};
 use crate::time::Timer;
 
 pin_project! {
@@ -89,23 +90,17 @@ impl<S: Stream, R: Runtime, O: Operator<S::Item>> Stream for TimedStream<S, R, O
         if this.operator.due(rt).is_some_and(|due| rt.now() >= due) {
             return Poll::Ready(this.operator.flush(rt));
         }
-        loop {
-            ready!(this.coop.poll_proceed(cx));
-            match this.source.as_mut().poll_next(cx) {
-                Poll::Ready(Some(item)) => {
-                    this.coop.next();
-                    if let Some(output) = this.operator.push(item, rt, this.dropped) {
-                        return Poll::Ready(Some(output));
-                    }
-                }
-                Poll::Ready(None) => return Poll::Ready(this.operator.flush(rt)),
-                Poll::Pending => {
-                    let Some(due) = this.operator.due(rt) else { return Poll::Pending };
-                    ready!(this.timer.as_mut().poll_until(cx, rt, due));
-                    return Poll::Ready(this.operator.flush(rt));
-                }
+
+        let push = |item| this.operator.push(item, rt, this.dropped);
+        match ready!(read_ready(this.source, this.coop, cx, push)) {
+            Stop::Output(output) => return Poll::Ready(Some(output)),
+            Stop::SourceEnded => {}
+            Stop::SourcePending => {
+                let Some(due) = this.operator.due(rt) else { return Poll::Pending };
+                ready!(this.timer.poll_until(cx, rt, due));
             }
         }
+        Poll::Ready(this.operator.flush(rt))
     }
 }
 

@@ -35,11 +35,12 @@ fn the_first_batch_of_a_source_that_is_always_ready_comes_in_time() {
     let batches = slow_items(&clock, item).timed(&clock).batch_within(10_000, ms(10));
     let mut batches = batches.unwrap();
     let first = block_on(batches.next()).unwrap();
-    // The time of the batch counts from the first item, after that item was made.
-    assert_eq!((first.len(), clock.time()), (101, ms(10) + item));
+    // The time of the batch counts from the first item, after that item was made. It is over
+    // at item 101, and is checked once per 16 items.
+    assert_eq!((first.len(), clock.time()), (112, 112 * item));
     let before = clock.time();
     block_on(batches.next());
-    assert_eq!(clock.time() - before, ms(10) + item);
+    assert_eq!(clock.time() - before, 112 * item);
     assert_eq!(clock.timers(), 0);
 }
 
@@ -54,7 +55,7 @@ fn batches_by_time_end_without_a_wait_whatever_an_item_takes() {
             block_on(batches.next());
             let took = clock.time() - before;
             assert!(
-                took >= ms(10) && took <= ms(10) + 2 * item,
+                took >= ms(10) && took <= ms(10) + (2 + 15) * item,
                 "took {took:?} with {item:?} per item"
             );
         }

@@ -61,6 +61,25 @@ fn windows_match_the_reference() {
 }
 
 #[test]
+fn windows_of_a_source_that_never_waits_match_the_reference() {
+    for (size, slide) in [(1, 300), (127, 1), (128, 128), (129, 64), (200, 330), (1_000, 7)] {
+        let windows = stream::iter(0..700).window(size, slide).unwrap().with_tail();
+        assert_eq!(all(windows), windows_by_the_book(700, size, slide, true), "{size}, {slide}");
+    }
+}
+
+#[test]
+fn a_batch_takes_128_items_before_it_yields() {
+    let taken = Cell::new(0);
+    let source = stream::repeat_with(|| taken.set(taken.get() + 1));
+    let mut batches = source.batch(usize::MAX).unwrap();
+
+    mtaio_runtime::Coop::begin_task();
+    assert!(poll_with(pin!(batches.next()), &Wakes::new()).is_pending());
+    assert_eq!(taken.get(), 128);
+}
+
+#[test]
 fn size_hints_are_correct() {
     for count in 0..12 {
         for (size, slide) in [(1, 1), (3, 1), (3, 3), (2, 5), (4, 2)] {
