@@ -1,9 +1,9 @@
 //! Keeps a run from dropping the errors in its outputs.
 
 use std::any::type_name;
-use std::convert::Infallible;
 
 use crate::config::{ConfigError, check};
+use crate::stream::can_fail;
 
 /// Rejects outputs that are `Result`s, for a run that would drop them.
 pub(crate) fn check_dropped_output<Out>() -> Result<(), ConfigError> {
@@ -11,14 +11,6 @@ pub(crate) fn check_dropped_output<Out>() -> Result<(), ConfigError> {
         `.then(async |result| result)` to fail at an error, or `.map(drop)` to ignore errors";
     let output = type_name::<Out>();
     check(!can_fail(output), "output", output, expected)
-}
-
-/// Stable Rust can't specialize on a type, so this goes by its name. The format of names is
-/// unspecified, so the name is compared with that of another `Result`.
-fn can_fail(output: &str) -> bool {
-    let result = type_name::<Result<(), Infallible>>();
-    let never = result.trim_start_matches(|c| c != ',');
-    output.split('<').next() == result.split('<').next() && !output.ends_with(never)
 }
 
 #[cfg(test)]

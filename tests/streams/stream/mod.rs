@@ -14,6 +14,7 @@ mod by_count;
 mod by_key_in_order;
 mod cancel_safety;
 mod clock;
+mod errors;
 mod for_each;
 mod group_by;
 mod invalid_settings;
