@@ -16,6 +16,7 @@ thread_local! {
     static DROPPED_AT: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
+#[inline]
 pub(in crate::limit) fn current() -> Option<Instant> {
     DROPPED_AT.get()
 }

@@ -21,6 +21,7 @@ in_virtual_time! {
     a_collapse_is_noticed_even_if_no_waiter_has_finished,
     a_handle_can_admit_late_calls,
     a_collapse_is_soon_forgotten,
+    a_call_that_gets_its_deadline_while_it_waits_can_be_late,
 }
 
 on_every_real_runtime! { every_caller_is_answered_and_every_permit_returns }
@@ -95,6 +96,27 @@ async fn a_collapse_is_noticed_even_if_no_waiter_has_finished<R: Runtime>(rt: R)
     };
     let (counts, ()) = futures::join!(overload(&rt, &limiter, 500), stall);
     assert!(counts.finished > 150, "{counts:?}");
+}
+
+async fn a_call_that_gets_its_deadline_while_it_waits_can_be_late<R: Runtime>(rt: R) {
+    let limiter = single(&rt);
+    overload(&rt, &limiter, 500).await;
+
+    let held = limiter.acquire().await.expect("the permit should be free");
+    let mut late = limiter.acquire();
+    let mut patient = limiter.acquire();
+    // A call may yield once before it queues.
+    for call in [&mut late, &mut patient] {
+        assert!(futures::poll!(&mut *call).is_pending() && futures::poll!(call).is_pending());
+    }
+
+    let release = async {
+        rt.sleep(ms(95)).await;
+        drop(held);
+    };
+    let (result, ()) = futures::join!(Deadline::after(&rt, ms(100)).run(&rt, late), release);
+    assert!(matches!(result, Ok(Err(AcquireError::Elapsed(_)))), "{result:?}");
+    patient.await.expect("the permit should pass to the next waiter");
 }
 
 async fn a_handle_can_admit_late_calls<R: Runtime>(rt: R) {
