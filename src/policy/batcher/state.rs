@@ -6,8 +6,6 @@ use super::stats::BatcherStats;
 use crate::policy::error::BatcherError;
 use crate::sync::{Numbered, Wakes};
 
-pub(super) type Results<Out, E> = Vec<Result<Out, BatcherError<E>>>;
-
 pub(super) struct State<In, Out, E> {
     /// A batch stays until its task has ended and its last caller has left.
     pub(super) batches: Numbered<Batch<In, Out, E>>,
@@ -44,16 +42,9 @@ pub(super) enum Phase {
 pub(super) struct Caller<In, Out, E> {
     /// `None` once the batch is sent.
     pub(super) input: Option<In>,
+    pub(super) weight: usize,
     pub(super) result: Option<Result<Out, BatcherError<E>>>,
     pub(super) waker: Option<Waker>,
-}
-
-/// Identifies a caller in its batch.
-#[derive(Clone, Copy)]
-pub(super) struct Ticket {
-    pub(super) batch: u64,
-    pub(super) caller: u64,
-    pub(super) weight: usize,
 }
 
 impl<In, Out, E> State<In, Out, E> {
@@ -84,24 +75,25 @@ impl<In, Out, E> State<In, Out, E> {
     }
 
     /// Removes a caller. If it was the last, the batch stops waiting for its delay or for a call.
-    #[inline]
+    #[inline(always)]
     pub(super) fn leave(
         &mut self,
-        ticket: Ticket,
+        number: u64,
+        caller: u64,
         wakes: &mut Wakes,
     ) -> Option<Caller<In, Out, E>> {
-        let batch = &mut self.batches[ticket.batch];
-        let caller = batch.callers.remove(ticket.caller);
-        batch.weight -= ticket.weight;
+        let batch = &mut self.batches[number];
+        let caller = batch.callers.remove(caller)?;
+        batch.weight -= caller.weight;
 
         if batch.callers.len() == 0 {
             batch.wake(wakes);
-            self.open.take_if(|open| *open == ticket.batch);
+            self.open.take_if(|open| *open == number);
             if batch.phase == Phase::Done {
-                self.batches.remove(ticket.batch);
+                self.batches.remove(number);
             }
         }
-        caller
+        Some(caller)
     }
 
     /// Closes a batch, and returns its callers and their inputs, unless it has none.
@@ -117,26 +109,6 @@ impl<In, Out, E> State<In, Out, E> {
         taken
             .extend(callers.iter_mut().filter_map(|(at, caller)| Some((at, caller.input.take()?))));
         Some(taken)
-    }
-
-    /// Gives each of a batch's `callers` its result, and returns those whose callers have left.
-    pub(super) fn deliver(
-        &mut self,
-        number: u64,
-        callers: Vec<u64>,
-        results: Results<Out, E>,
-    ) -> Results<Out, E> {
-        self.stats.failed += u64::from(results.iter().all(Result::is_err));
-
-        let waiting = &mut self.batches[number].callers;
-        let mut unclaimed = Vec::new();
-        for (caller, result) in callers.into_iter().zip(results) {
-            match waiting.get_mut(caller) {
-                Some(caller) => caller.result = Some(result),
-                None => unclaimed.push(result),
-            }
-        }
-        unclaimed
     }
 
     /// Ends a batch: removes it from the queue or passes its call on, and wakes its callers. Returns

@@ -71,6 +71,23 @@ fn each_caller_of_a_batcher_gets_its_own_result() {
 }
 
 #[test]
+fn a_batchers_call_wakes_its_latest_waker_while_a_queued_call_is_cancelled() {
+    check(async |rt| {
+        let echo = async |ids: Vec<u32>| ids.into_iter().map(Ok::<_, ()>).collect::<Vec<_>>();
+        let batcher = Batcher::builder_in_order(&rt, echo).max_size(1).concurrency(1);
+        let batcher = batcher.timeout(NEVER).build()?;
+
+        let mut moved = batcher.call(1);
+        assert!((&mut moved).now_or_never().is_none());
+        let (first, _, last) =
+            race!(moved.await, batcher.call(2).now_or_never(), batcher.call(3).await);
+        assert_eq!((first, last), (Ok(1), Ok(3)));
+        batcher.shutdown().await;
+        Ok(())
+    });
+}
+
+#[test]
 fn a_batchers_shutdown_sends_and_awaits_every_accepted_input() {
     check(async |rt| {
         let written = Counter::default();
