@@ -7,7 +7,7 @@ use crate::policy::error::BatcherError;
 use crate::sync::{Numbered, Wakes};
 
 pub(super) struct State<In, Out, E> {
-    /// A batch stays until its task has ended and its last caller has left.
+    /// A batch stays until its task has ended and it has no callers.
     pub(super) batches: Numbered<Batch<In, Out, E>>,
     /// The batch that new callers join.
     pub(super) open: Option<u64>,
