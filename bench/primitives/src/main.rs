@@ -1,5 +1,6 @@
 //! Compares small components with their obvious alternatives, each at a small and a large size. An
-//! argument selects the benchmarks whose name contains it.
+//! argument selects the benchmarks whose name contains it, and `--two-workers` or `--smol` selects
+//! another runtime.
 
 #![allow(clippy::disallowed_methods, reason = "it measures by the real clock")]
 
@@ -13,32 +14,77 @@ mod harness;
 #[allow(unreachable_pub, reason = "`mtaio-bench` exports it")]
 #[path = "../../src/measure.rs"]
 mod measure;
+#[path = "../../src/smol_host.rs"]
+mod smol_host;
 
 mod batches;
 mod debouncer;
 mod delay_queue;
+mod histogram;
+mod hosts;
 mod limits;
+mod services;
+mod stages;
 mod tasks;
+mod topics;
+mod writer;
 
 use crate::catalog::{Catalog, Entry};
 use crate::harness::{COLUMNS, TokioHost, print_each_peer};
+use crate::hosts::{Host, SmolHost};
 
 pub(crate) type Outcome<T = ()> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
 const ROUNDS: usize = 15;
 
 fn main() -> Outcome {
-    let filter = std::env::args().nth(1).unwrap_or_default();
-    let host = TokioHost::current_thread()?;
-    let mut catalog = Catalog::default();
-    for list in [tasks::list, limits::list, batches::list, debouncer::list] {
-        list(&mut catalog, &host);
-    }
+    let (options, filters): (Vec<_>, Vec<_>) =
+        std::env::args().skip(1).partition(|argument| argument.starts_with("--"));
+    let filter = filters.join(" ");
 
+    match options.join(" ").as_str() {
+        "" => run(on_tokio(&TokioHost::current_thread()?), &filter),
+        "--two-workers" => run(on_tokio(&TokioHost::two_workers()?), &filter),
+        "--smol" => {
+            let host = SmolHost::default();
+            let mut catalog = Catalog::default();
+            list_on_any_host(&mut catalog, &host);
+            run(catalog, &filter)
+        }
+        other => Err(format!("invalid option: {other}, expected --two-workers or --smol").into()),
+    }
+}
+
+fn on_tokio(host: &TokioHost) -> Catalog<'_> {
+    let lists = [
+        tasks::list,
+        limits::list,
+        batches::list,
+        writer::list,
+        debouncer::list,
+        topics::list,
+        histogram::list,
+        stages::list,
+    ];
+
+    let mut catalog = Catalog::default();
+    for list in lists {
+        list(&mut catalog, host);
+    }
+    list_on_any_host(&mut catalog, host);
+    catalog
+}
+
+fn list_on_any_host<'a>(catalog: &mut Catalog<'a>, host: &'a impl Host) {
+    stages::list_on_any_host(catalog, host);
+    services::list(catalog, host);
+}
+
+fn run(catalog: Catalog<'_>, filter: &str) -> Outcome {
     println!("primitives, on {}\n", measure::machine());
     measure::print_header(COLUMNS);
     for Entry { name, set_up } in catalog.entries {
-        if name.contains(&filter) {
+        if name.contains(filter) {
             let benchmark = set_up()?.ok_or("a benchmark is not available")?;
             print_each_peer(&benchmark.run(&name, ROUNDS)?);
         }

@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{Stream, StreamExt as _, TryStreamExt as _, stream};
-use mtaio::StreamExt as _;
 use mtaio::pipeline::{Batch, pipeline};
+use mtaio::{Runtime, RuntimeExt, StreamExt as _, Task};
 use tokio::sync::mpsc;
-use tokio::task::JoinSet;
 
 use crate::catalog::Catalog;
 use crate::harness::{Benchmark, TokioHost};
-use crate::{Outcome, check, in_tasks};
+use crate::hosts::Host;
+use crate::{Outcome, check};
 
 /// Longer than any round: this timer never fires.
 const LONG: Duration = Duration::from_secs(60);
@@ -34,6 +34,9 @@ pub(crate) fn list<'a>(catalog: &mut Catalog<'a>, host: &'a TokioHost) {
         let name = format!("a batch stage of {size} with `within`");
         catalog.add(name, move || Ok(batch(host, size, Some(LONG))));
     }
+}
+
+pub(crate) fn list_on_any_host<'a>(catalog: &mut Catalog<'a>, host: &'a impl Host) {
     for callers in [10, 1_000] {
         let name = format!("`Opened::process`, {callers} callers");
         catalog.add(name, move || Ok(process(host, callers)));
@@ -118,9 +121,9 @@ async fn count_batches(batches: impl Stream<Item = Vec<u64>>, expected: u64) -> 
 }
 
 /// Each call passes one item through three trivial stages.
-fn process(host: &TokioHost, callers: u64) -> Benchmark {
-    let rt = host.adapter.clone();
-    let ours = host.side(move |count| {
+fn process(host: &impl Host, callers: u64) -> Benchmark {
+    let rt = host.adapter();
+    let ours = host.timed(move |count| {
         let rt = rt.clone();
         async move {
             let stages = pipeline::<Infallible>().then(increment).then(increment).then(increment);
@@ -133,12 +136,13 @@ fn process(host: &TokioHost, callers: u64) -> Benchmark {
                 }
                 Ok(())
             };
-            in_tasks(count, callers, caller).await?;
+            in_tasks(rt, count, callers, caller).await?;
             Ok(opened.shutdown().await?)
         }
     });
-    let theirs = host.side(move |count| {
-        in_tasks(count, callers, async |calls| {
+    let rt = host.adapter();
+    let theirs = host.timed(move |count| {
+        in_tasks(rt.clone(), count, callers, async |calls| {
             for item in 0..calls {
                 // Boxed, as a chain of middleware is.
                 let mut result = item;
@@ -153,29 +157,60 @@ fn process(host: &TokioHost, callers: u64) -> Benchmark {
     Benchmark::new(ours).operations(100_000).peer("three boxed calls", None, theirs)
 }
 
+/// Divides `count` operations among `tasks` tasks, and waits for them.
+async fn in_tasks<F>(
+    rt: impl Runtime,
+    count: u64,
+    tasks: u64,
+    body: impl FnOnce(u64) -> F + Clone,
+) -> Outcome
+where
+    F: Future<Output = Outcome> + Send + 'static,
+{
+    let share = |index| count * (index + 1) / tasks - count * index / tasks;
+    for task in Vec::from_iter((0..tasks).map(|index| rt.spawn(body.clone()(share(index))))) {
+        task.await??;
+    }
+    Ok(())
+}
+
 /// A task counts the items of each key.
-fn group_by(host: &TokioHost, keys: u64) -> Benchmark {
-    let ours = host.side(move |count| async move {
-        let mut groups = items(count).group_by(move |item| item % keys, GROUP_CAPACITY)?;
-        let mut readers = JoinSet::new();
-        while let Some(group) = groups.next().await {
-            readers.spawn(group.count());
+fn group_by(host: &impl Host, keys: u64) -> Benchmark {
+    let rt = host.adapter();
+    let ours = host.timed(move |count| {
+        let rt = rt.clone();
+        async move {
+            let groups = items(count).group_by(move |item| item % keys, GROUP_CAPACITY)?;
+            let readers = groups.map(move |group| rt.spawn(group.count())).collect().await;
+            check_counts(readers, count).await
         }
-        check("items", readers.join_all().await.into_iter().sum::<usize>() as u64, count)
     });
-    let theirs = host.side(move |count| async move {
-        let mut groups = HashMap::new();
-        let mut readers = JoinSet::new();
-        for item in 0..count {
-            let group = groups.entry(item % keys).or_insert_with(|| {
-                let (sender, mut receiver) = mpsc::channel(GROUP_CAPACITY);
-                readers.spawn(stream::poll_fn(move |cx| receiver.poll_recv(cx)).count());
-                sender
-            });
-            group.send(item).await?;
-        }
-        drop(groups);
-        check("items", readers.join_all().await.into_iter().sum::<usize>() as u64, count)
-    });
+
+    let rt = host.adapter();
+    let theirs = host.timed(move |count| group_by_hand(rt.clone(), keys, count));
     Benchmark::new(ours).operations(100_000).peer("a map of `mpsc` channels", None, theirs)
+}
+
+async fn group_by_hand(rt: impl Runtime, keys: u64, count: u64) -> Outcome {
+    let mut groups = HashMap::new();
+    let mut readers = Vec::new();
+    for item in 0..count {
+        let group = groups.entry(item % keys).or_insert_with(|| {
+            let (sender, mut receiver) = mpsc::channel(GROUP_CAPACITY);
+            readers.push(rt.spawn(stream::poll_fn(move |cx| receiver.poll_recv(cx)).count()));
+            sender
+        });
+        group.send(item).await?;
+    }
+
+    drop(groups);
+    check_counts(readers, count).await
+}
+
+async fn check_counts(readers: Vec<Task<usize>>, expected: u64) -> Outcome {
+    let mut count = 0;
+    for reader in readers {
+        count += reader.await? as u64;
+    }
+    check("items", count, expected)
 }
