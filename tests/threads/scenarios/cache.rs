@@ -46,6 +46,24 @@ fn a_waiter_takes_over_from_a_cancelled_load() {
     });
 }
 
+#[test]
+fn a_load_that_is_dropped_under_a_shard_lock_blocks_nobody() {
+    check(async |rt| {
+        let cache = cache(&rt);
+        cache.insert(0, 0);
+        let mut hung = Box::pin(cache.get_or_load(&1, pending::<Result<u32, ()>>));
+        assert!(hung.as_mut().now_or_never().is_none());
+
+        let (_, _, value) = race!(
+            cache.with(&0, |_| drop(hung)),
+            cache.stats(),
+            cache.get_or_load(&1, || load(7)).await
+        );
+        assert_eq!((value.unwrap(), cache.get(&1)), (7, Some(7)));
+        Ok(())
+    });
+}
+
 /// Drops loads of key 1 for 4 s. Returns a caller that is running the next load, which hangs.
 async fn keep_dropping_loads(rt: &Rt, cache: &Cache) -> impl Send {
     let call = || Box::pin(cache.get_or_load(&1, pending::<Result<u32, ()>>));

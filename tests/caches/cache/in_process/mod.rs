@@ -22,6 +22,7 @@ mod invalidation;
 mod listener;
 mod load_limit;
 mod loading;
+mod lone_loads;
 mod maintenance;
 mod memory;
 mod model;
