@@ -1,3 +1,4 @@
+use std::fmt::NumBuffer;
 use std::str;
 use std::sync::Arc;
 
@@ -54,5 +55,5 @@ plain! {
     [Vec<u8>, Box<[u8]>, Arc<[u8]>] value, bytes.into();
     [String, Box<str>, Arc<str>] value.as_bytes(), str::from_utf8(bytes)?.into();
     [u8, u16, u32, u64, u128, usize, i8, i16, i32, i64, i128, isize]
-        value.to_string().as_bytes(), str::from_utf8(bytes)?.parse()?;
+        value.format_into(&mut NumBuffer::new()).as_bytes(), str::from_utf8(bytes)?.parse()?;
 }

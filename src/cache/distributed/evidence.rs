@@ -41,7 +41,7 @@ impl<K: 'static, V: 'static> DistributedCache<K, V> {
             ranges.push(start..keys.len());
         }
         // The marker is read last, since `clear` writes it before it removes any tombstone.
-        keys.push(replicas.mark_key());
+        keys.push(replicas.mark_key.clone());
         let mut reads = replicas.read_many(&keys).await;
         replicas.warn_of_reads(&reads);
         let Some(cleared) = self.cleared_at(reads.pop()) else {
@@ -75,7 +75,7 @@ impl<K: 'static, V: 'static> DistributedCache<K, V> {
     pub(in crate::cache) async fn are_revoked(&self, gaps: &[&Gap]) -> Vec<Option<bool>> {
         let replicas = &self.0.replicas;
         let mut keys: Vec<_> = gaps.iter().map(|gap| gap.key.clone()).collect();
-        keys.push(replicas.mark_key());
+        keys.push(replicas.mark_key.clone());
         let mut reads = replicas.read_many(&keys).await;
         replicas.warn_of_reads(&reads);
         let cleared = self.cleared_at(reads.pop());
@@ -101,7 +101,7 @@ impl<K: 'static, V: 'static> DistributedCache<K, V> {
     fn cleared_at(&self, read: Option<Result<Read, QuorumError>>) -> Option<Version> {
         let replicas = &self.0.replicas;
         let Read::Nothing(had) = read?.ok()? else { return None };
-        let open = |mark| Envelope::open(mark, &replicas.mark_key(), replicas.settings.schema).ok();
+        let open = |mark| Envelope::open(mark, &replicas.mark_key, replicas.settings.schema).ok();
         Some(had.tombstone().and_then(open).map(|mark| mark.envelope.version).unwrap_or_default())
     }
 }

@@ -3,6 +3,7 @@
 use super::error::ReplicaError;
 use super::missed::Missing;
 use super::read::{Held, Newest};
+use crate::cache::Few;
 use crate::cache::codec::{Envelope, Opened};
 
 /// A read asks as many nodes as its quorum needs, and one more for each reply that fails or leaves
@@ -19,7 +20,7 @@ pub(super) struct Quorum {
     pub(super) valid: usize,
     pub(super) failures: Vec<ReplicaError>,
     /// The bytes that the nodes have returned, damaged or not.
-    pub(super) held: Vec<Held>,
+    pub(super) held: Few<Held>,
     /// The newest entry so far, and the first node that returned it.
     newest: Option<(usize, Opened)>,
 }
@@ -192,7 +193,7 @@ mod tests {
 
         let mut quorum = run(quorum, &[], [entry(2), entry(1)]);
         assert_eq!((quorum.asked, quorum.valid, newest(&mut quorum)), (2, 2, Some(2)));
-        assert_eq!(quorum.held, [(1, Some(vec![1]))]);
+        assert_eq!(quorum.held[..], [(1, Some(vec![1]))]);
     }
 
     #[test]
@@ -200,7 +201,7 @@ mod tests {
         let replies = [Reply::Damaged(vec![9], error()), entry(1), entry(2)];
         let mut quorum = run(Quorum::new(MAJORITY, 0), &[], replies);
         assert_eq!((quorum.valid, quorum.failures.len(), newest(&mut quorum)), (2, 1, Some(2)));
-        assert_eq!(quorum.held, [(0, Some(vec![9])), (1, Some(vec![1]))]);
+        assert_eq!(quorum.held[..], [(0, Some(vec![9])), (1, Some(vec![1]))]);
     }
 
     #[test]

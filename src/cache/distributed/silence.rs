@@ -123,7 +123,7 @@ impl Replicas {
         let node = Arc::clone(&member.node);
         let silence = Arc::downgrade(&member.silence);
         let rt = self.rt.clone();
-        let key = self.mark_key();
+        let key = self.mark_key.clone();
         let limit = self.settings.node_timeout;
 
         let probe = async move {

@@ -15,7 +15,7 @@
 //! ```
 
 use std::any::type_name;
-use std::collections::HashMap;
+use std::cell::LazyCell;
 use std::future::Future;
 use std::hash::Hash;
 use std::mem;
@@ -29,6 +29,7 @@ use super::error::LayeredError;
 use super::layered_cache::{AtEnd, Inner};
 use super::near::Near;
 use super::watch::Watch;
+use crate::cache::Few;
 use crate::cache::codec::Kind;
 use crate::cache::distributed::{Fetched, Gap, Put, Recheck, Substitute, Undecodable, Unread};
 use crate::cache::local::loading::lease::Lease;
@@ -37,7 +38,7 @@ use crate::log;
 use crate::sync::{KeyedState, lock};
 
 /// The keys that are done, with their near entries.
-type Resolved<K, V> = Vec<(K, Near<V>)>;
+type Resolved<K, V> = Few<(K, Near<V>)>;
 
 /// A key that has to be loaded from the origin.
 struct Missing<'a, K, V> {
@@ -96,11 +97,11 @@ where
     /// Reads keys from the nodes, and loads those that are missing there.
     pub(super) async fn fill<F, Fut, L, E>(
         &self,
-        keys: Vec<K>,
+        keys: Few<K>,
         load: F,
     ) -> Result<Resolved<K, V>, LayeredError<E>>
     where
-        F: FnOnce(Vec<K>) -> Fut,
+        F: FnOnce(Few<K>) -> Fut,
         Fut: Future<Output = Result<L, E>>,
         L: IntoIterator<Item = (K, V)>,
     {
@@ -113,17 +114,13 @@ where
         let count = missing.len() as u64;
         let failure_guard = AtEnd(|| lock(&self.counts).load_failures += count);
         let watch = Watch::new(self, missing.iter().map(|one| &one.key));
-        let gaps = gaps_of(&missing);
-        let values = watch
-            .during(&gaps, pin!(load(keys_of(&missing))))
-            .await
-            .map(|pairs| by_key(pairs, self.local.hasher.clone()));
-        let mut loaded = match values {
-            Ok(values) => with_values(missing, values),
+        let pairs = watch.during(&gaps_of(&missing), pin!(load(keys_of(&missing)))).await;
+        let mut loaded = match pairs.map(Few::from_iter) {
+            Ok(pairs) => with_values(missing, pairs, &self.local.hasher),
             Err(error) => {
                 missing.iter().for_each(|one| self.local.pause_reloads(&one.key));
                 self.settle();
-                if !gaps.is_empty() {
+                if !gaps_of(&missing).is_empty() {
                     Box::pin(self.check_suspects(&keys_of(&missing))).await;
                 }
                 self.warn_if_stale(&missing, type_name::<E>());
@@ -150,18 +147,18 @@ where
         }
     }
 
-    async fn fetch(&self, keys: Vec<K>, epoch: u64) -> (Resolved<K, V>, Vec<Missing<'_, K, V>>) {
+    async fn fetch(&self, keys: Few<K>, epoch: u64) -> (Resolved<K, V>, Few<Missing<'_, K, V>>) {
         let has_suspects = self.has_suspects();
         let lease = |key| has_suspects.then(|| self.local.lease::<K>(key));
-        let leases: Vec<_> = keys.iter().map(lease).collect();
+        let leases: Few<_> = keys.iter().map(lease).collect();
         let replies = self.remote.fetch_many(&keys).await;
         self.settle();
         // If a key can't be encoded, no key gets a reply.
         let mut replies =
             replies.inspect_err(|error| self.remote.warn(error)).into_iter().flatten();
 
-        let mut resolved = Vec::with_capacity(keys.len());
-        let mut missing = Vec::new();
+        let mut resolved = Few::with_capacity(keys.len());
+        let mut missing = Few::new();
         for (key, lease) in keys.into_iter().zip(leases) {
             let near = self.lookup(&key, replies.next(), epoch);
             match near.or_else(|miss| self.stale_during_backoff(&key).ok_or(miss)) {
@@ -219,7 +216,7 @@ where
         loaded: &mut [Loaded<'_, K, V>],
         watch: &Watch<'_, K, V>,
     ) -> Instant {
-        let mut puts = Vec::new();
+        let mut puts = Few::new();
         let mut substitutes = Vec::new();
         for (place, Loaded { key, value, write_back, .. }) in loaded.iter_mut().enumerate() {
             match mem::replace(write_back, WriteBack::NotStored) {
@@ -242,7 +239,7 @@ where
                 Err(_) => (place, WriteBack::NotStored),
             }
         });
-        let mut results: Vec<_> = stored.collect();
+        let mut results: Few<_> = stored.collect();
         if !substitutes.is_empty() {
             let rechecks = Box::pin(self.remote.recheck(substitutes)).await;
             results.extend(rechecks.into_iter().map(|(place, recheck)| match recheck {
@@ -263,7 +260,7 @@ where
     /// the load at `begun`, and the write at `sent`.
     fn resolve_loaded(
         &self,
-        loaded: Vec<Loaded<'_, K, V>>,
+        loaded: Few<Loaded<'_, K, V>>,
         resolved: &mut Resolved<K, V>,
         epoch: u64,
         begun: Instant,
@@ -312,33 +309,33 @@ where
         begun: Instant,
     ) -> (Duration, Option<Instant>) {
         let ttl = self.ttl_of(value);
-        let now = self.remote.runtime().now();
+        let now = LazyCell::new(|| self.remote.runtime().now());
         let until = begun + self.settings.keep_near_while_unreachable.unwrap_or_default();
-        let unreported = until.saturating_duration_since(now);
+        let unreported = || until.saturating_duration_since(*now);
 
         match *write_back {
             WriteBack::Stored => (self.remote.default_ttl().map_or(ttl, |max| max.min(ttl)), None),
             WriteBack::Superseded => (Duration::ZERO, None),
-            WriteBack::Due(_) | WriteBack::NotStored => (ttl.min(unreported), Some(until)),
+            WriteBack::Due(_) | WriteBack::NotStored => (ttl.min(unreported()), Some(until)),
             WriteBack::Occupied { expires_at } => {
-                let reported = ttl.min(expires_at.saturating_duration_since(now));
+                let reported = ttl.min(expires_at.saturating_duration_since(*now));
                 // `keep_near_while_unreachable` may allow more, as for any value that isn't stored.
-                if reported > unreported {
+                if reported > unreported() {
                     (reported, None)
                 } else {
-                    (ttl.min(unreported), Some(until))
+                    (ttl.min(unreported()), Some(until))
                 }
             }
         }
     }
 }
 
-fn keys_of<K: Clone, V>(missing: &[Missing<'_, K, V>]) -> Vec<K> {
+fn keys_of<K: Clone, V>(missing: &[Missing<'_, K, V>]) -> Few<K> {
     missing.iter().map(|one| one.key.clone()).collect()
 }
 
 /// Returns the leases to write back, with their keys' positions in the [`Watch`].
-fn gaps_of<'m, K, V>(missing: &'m [Missing<'_, K, V>]) -> Vec<(usize, &'m Gap)> {
+fn gaps_of<'m, K, V>(missing: &'m [Missing<'_, K, V>]) -> Few<(usize, &'m Gap)> {
     let gaps = missing.iter().enumerate().filter_map(|(place, one)| match &one.miss {
         Miss::NotFound(gap) => Some((place, gap)),
         Miss::Undecodable(_) | Miss::Unreachable => None,
@@ -346,13 +343,21 @@ fn gaps_of<'m, K, V>(missing: &'m [Missing<'_, K, V>]) -> Vec<(usize, &'m Gap)> 
     gaps.collect()
 }
 
-fn with_values<K: Hash + Eq, V>(
-    missing: Vec<Missing<'_, K, V>>,
-    mut values: HashMap<K, V, KeyedState>,
-) -> Vec<Loaded<'_, K, V>> {
-    let loaded = missing.into_iter().map(|Missing { key, miss, read_back }| {
-        let value = values.remove(&key);
+/// Matches the keys with the loaded `pairs`. Only those that are out of order need a map.
+fn with_values<'a, K: Hash + Eq, V>(
+    missing: Few<Missing<'a, K, V>>,
+    pairs: Few<(K, V)>,
+    hasher: &KeyedState,
+) -> Few<Loaded<'a, K, V>> {
+    let mut pairs = pairs.into_iter().peekable();
+    let mut loaded = Few::from_iter(missing.into_iter().map(|Missing { key, miss, read_back }| {
+        let value = pairs.next_if(|(next, _)| *next == key).map(|(_, value)| value);
         Loaded { key, value, write_back: WriteBack::Due(miss), read_back }
-    });
-    loaded.collect()
+    }));
+
+    let mut rest = by_key(pairs, hasher.clone());
+    for one in loaded.iter_mut().filter(|one| one.value.is_none()) {
+        one.value = rest.remove(&one.key);
+    }
+    loaded
 }

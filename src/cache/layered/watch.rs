@@ -14,18 +14,20 @@
 //! Tags need no watch, because an invalidation's trace lasts ten times the default time to live.
 
 use std::collections::BTreeMap;
-use std::future::{Future, pending};
+use std::future::{Future, pending, poll_fn};
 use std::hash::{BuildHasher, Hash};
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Mutex;
 use std::time::Duration;
 
 use futures_util::future::select;
-use mtaio_runtime::{Instant, Runtime, RuntimeExt};
+use mtaio_runtime::{Instant, Runtime};
 
 use super::layered_cache::Inner;
+use crate::cache::Few;
 use crate::cache::distributed::{DistributedError, Gap, Put};
 use crate::sync::lock;
+use crate::time::Timer;
 
 /// Limits on the checks, for a tiny `keep_removals` and for a load that never ends.
 const MIN_CHECK_INTERVAL: Duration = Duration::from_millis(100);
@@ -133,8 +135,8 @@ impl Evidence {
 
     /// Whether the value may be written to an empty key. The write itself detects the changes since
     /// `horizon`.
-    fn may_fill(&self, horizon: Instant) -> bool {
-        let is_in_doubt = self.doubts.is_some_and(|(first, _)| first < horizon);
+    fn may_fill(&self, horizon: impl FnOnce() -> Instant) -> bool {
+        let is_in_doubt = self.doubts.is_some_and(|(first, _)| first < horizon());
         !(self.is_changed || self.has_reported_change || is_in_doubt)
     }
 }
@@ -142,7 +144,7 @@ impl Evidence {
 /// Watches the keys of one load, which it identifies by their positions.
 pub(super) struct Watch<'a, K, V> {
     cache: &'a Inner<K, V>,
-    ids: Vec<Id>,
+    ids: Few<Id>,
     pub(super) begun: Instant,
 }
 
@@ -153,7 +155,7 @@ impl<'a, K: Hash + Eq + Clone + 'static, V: 'static> Watch<'a, K, V> {
         keys: impl ExactSizeIterator<Item = &'k K>,
     ) -> Self {
         let begun = cache.remote.runtime().now();
-        let mut watch = Self { cache, ids: Vec::with_capacity(keys.len()), begun };
+        let mut watch = Self { cache, ids: Few::with_capacity(keys.len()), begun };
         for key in keys {
             watch.ids.push(cache.watches.add(cache.local.hasher.hash_one(key), begun));
         }
@@ -166,7 +168,7 @@ impl<'a, K: Hash + Eq + Clone + 'static, V: 'static> Watch<'a, K, V> {
         gaps: &[(usize, &Gap)],
         load: Pin<&mut F>,
     ) -> F::Output {
-        let checks = Box::pin(async {
+        let checks = pin!(async {
             self.check_periodically(gaps).await;
             pending().await
         });
@@ -177,24 +179,32 @@ impl<'a, K: Hash + Eq + Clone + 'static, V: 'static> Watch<'a, K, V> {
         if gaps.is_empty() {
             return;
         }
-        let remote = &self.cache.remote;
-        let interval = (remote.removal_ttl() / 4).max(MIN_CHECK_INTERVAL);
-        let (places, gaps): (Vec<usize>, Vec<&Gap>) = gaps.iter().copied().unzip();
+        let rt = self.cache.remote.runtime();
+        let interval = (self.cache.remote.removal_ttl() / 4).max(MIN_CHECK_INTERVAL);
 
+        // Most loads end before their first check, so they need neither its memory nor a timer.
         for _ in 0..MAX_CHECKS {
-            remote.runtime().sleep(interval).await;
-            let sent = remote.runtime().now();
-            let verdicts = remote.are_revoked(&gaps).await;
-            self.cache.settle();
+            let began = rt.now();
+            let mut timer = pin!(Timer::new());
+            poll_fn(|cx| timer.as_mut().poll_limit(cx, rt, began, began + interval)).await;
+            Box::pin(self.check(gaps)).await;
+        }
+    }
 
-            let horizon = self.horizon();
-            for (place, is_revoked) in places.iter().zip(verdicts) {
-                self.with_evidence(*place, |evidence| match is_revoked {
-                    Some(true) => evidence.is_changed = true,
-                    Some(false) => evidence.confirm(sent, horizon),
-                    None => {}
-                });
-            }
+    async fn check(&self, gaps: &[(usize, &Gap)]) {
+        let remote = &self.cache.remote;
+        let (places, gaps): (Vec<usize>, Vec<&Gap>) = gaps.iter().copied().unzip();
+        let sent = remote.runtime().now();
+        let verdicts = remote.are_revoked(&gaps).await;
+        self.cache.settle();
+
+        let horizon = self.horizon();
+        for (place, is_revoked) in places.into_iter().zip(verdicts) {
+            self.with_evidence(place, |evidence| match is_revoked {
+                Some(true) => evidence.is_changed = true,
+                Some(false) => evidence.confirm(sent, horizon),
+                None => {}
+            });
         }
     }
 
@@ -203,14 +213,14 @@ impl<'a, K: Hash + Eq + Clone + 'static, V: 'static> Watch<'a, K, V> {
     pub(super) async fn put(
         &self,
         operation: &'static str,
-        puts: Vec<(usize, Put<'_, K, V>)>,
-    ) -> Vec<(usize, Result<bool, DistributedError>)> {
+        puts: Few<(usize, Put<'_, K, V>)>,
+    ) -> Few<(usize, Result<bool, DistributedError>)> {
         let remote = &self.cache.remote;
         self.cache.settle();
 
-        let mut results = Vec::with_capacity(puts.len());
-        let mut allowed = Vec::with_capacity(puts.len());
-        let mut fallbacks = Vec::with_capacity(puts.len());
+        let mut results = Few::with_capacity(puts.len());
+        let mut allowed = Few::with_capacity(puts.len());
+        let mut fallbacks = Few::with_capacity(puts.len());
         for (place, put) in puts {
             if put.gap.as_ref().is_some_and(|gap| self.may_write(place, gap)) {
                 fallbacks.push((place, self.fallback(&put)));
@@ -224,7 +234,7 @@ impl<'a, K: Hash + Eq + Clone + 'static, V: 'static> Watch<'a, K, V> {
 
         // A replacement also fails if the old entry has merely expired.
         let mut places = Vec::new();
-        let mut fills = Vec::new();
+        let mut fills = Few::new();
         for ((place, fallback), written) in fallbacks.into_iter().zip(written) {
             match (written, fallback) {
                 (Ok(false), Some((expiry, fill))) if self.has_merely_expired(place, expiry) => {
@@ -235,7 +245,7 @@ impl<'a, K: Hash + Eq + Clone + 'static, V: 'static> Watch<'a, K, V> {
             }
         }
         if !fills.is_empty() {
-            results.extend(places.into_iter().zip(remote.put(operation, fills).await));
+            results.extend(places.into_iter().zip(Box::pin(remote.put(operation, fills)).await));
         }
         results
     }
@@ -248,7 +258,7 @@ impl<'a, K: Hash + Eq + Clone + 'static, V: 'static> Watch<'a, K, V> {
     }
 
     fn may_write(&self, place: usize, gap: &Gap) -> bool {
-        let horizon = self.horizon();
+        let horizon = || self.horizon();
         let may_write = self.with_evidence(place, |evidence| {
             if gap.is_empty() { evidence.may_fill(horizon) } else { !evidence.is_changed }
         });
@@ -258,7 +268,7 @@ impl<'a, K: Hash + Eq + Clone + 'static, V: 'static> Watch<'a, K, V> {
     fn has_merely_expired(&self, place: usize, expiry: Instant) -> bool {
         let horizon = self.horizon();
         let is_unchanged = self.with_evidence(place, |evidence| {
-            evidence.may_fill(horizon) && evidence.checked_until >= horizon
+            evidence.may_fill(|| horizon) && evidence.checked_until >= horizon
         });
         expiry <= self.cache.remote.runtime().now() && is_unchanged == Some(true)
     }

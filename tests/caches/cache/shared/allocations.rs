@@ -1,10 +1,10 @@
-//! A hit in the near cache allocates nothing.
+//! A hit in the near cache allocates nothing, and a miss little.
 
 use std::pin::pin;
 use std::task::Poll;
 
 use allocation_counter::measure;
-use mtaio::cache::LayeredCache;
+use mtaio::cache::{DistributedCache, LayeredCache, MemoryNode};
 use mtaio_sim::Sim;
 use mtaio_test::{Wakes, ms, poll_with};
 
@@ -27,5 +27,23 @@ fn a_near_hit_allocates_nothing() {
             }
         });
         assert_eq!(counted.count_total, 0);
+    });
+}
+
+#[test]
+fn a_miss_in_both_layers_allocates_no_lists() {
+    Sim::run(0, |rt| async move {
+        let node = MemoryNode::new(&rt, 1 << 20).unwrap();
+        let remote = DistributedCache::<u32, u32>::builder().namespace("numbers").node("a", node);
+        let remote = remote.build(&rt).unwrap();
+        let cache = LayeredCache::builder(&remote).local_ttl(ms(1_000)).build().unwrap();
+        let load = async || Ok::<_, ()>(Some(7));
+        cache.get_or_load(&0, load).await.unwrap();
+
+        let counted = measure(|| {
+            let read = poll_with(pin!(cache.get_or_load(&1, load)), &Wakes::new());
+            assert!(matches!(read, Poll::Ready(Ok(Some(7)))));
+        });
+        assert!(counted.count_total < 20, "{}", counted.count_total);
     });
 }
