@@ -23,6 +23,7 @@ mod delay_queue;
 mod histogram;
 mod hosts;
 mod limits;
+mod loads;
 mod services;
 mod stages;
 mod tasks;
@@ -62,6 +63,7 @@ fn on_tokio(host: &TokioHost) -> Catalog<'_> {
         batches::list,
         writer::list,
         debouncer::list,
+        loads::list,
         topics::list,
         histogram::list,
         stages::list,
