@@ -1,10 +1,12 @@
 //! `shutdown_signal` of the adapters. The last signal ends the process, so each test runs in a copy of it.
 
 use std::future::Future;
+use std::pin::pin;
 use std::process::{self, Command};
 use std::time::Duration;
 use std::{env, io, thread};
 
+use futures_util::FutureExt;
 use mtaio::CancellationToken;
 use mtaio::supervisor::Supervisor;
 use mtaio_test::process::this_binary;
@@ -159,6 +161,32 @@ fn ctrl_c_ends_the_process_no_sooner_than_a_second_after_the_first_signal() {
         assert_eq!(code, Some(1), "{runtime}: {text}");
         assert!(start.elapsed() >= ms(1_000), "{runtime}: duplicates should be ignored");
     }
+}
+
+#[test]
+#[allow(clippy::disallowed_methods, reason = "signals arrive in real time")]
+fn a_duplicate_signal_does_not_complete_a_new_future() {
+    const TEST: &str = "runtime::signals::a_duplicate_signal_does_not_complete_a_new_future";
+    if env::var_os(IS_COPY).is_none() {
+        let (text, code) = run_copy(TEST, "1");
+        assert!(text.contains(NEXT) && code == Some(0), "{code:?}, {text}");
+        return;
+    }
+
+    watched(TEST, || {
+        let start = std::time::Instant::now();
+        let first = shutdown_signal().expect("the signal handler should install");
+        terminate();
+        block_on(first);
+
+        let mut second = pin!(shutdown_signal().expect("the signal handler should install"));
+        while second.as_mut().now_or_never().is_none() {
+            terminate();
+            thread::park_timeout(DELIVERY);
+        }
+        assert!(start.elapsed() >= ms(1_000), "duplicates should be ignored");
+        println!("{NEXT}");
+    });
 }
 
 #[test]
