@@ -144,6 +144,12 @@ impl<In, Out, E> State<In, Out, E> {
 }
 
 impl<In, Out, E> Batch<In, Out, E> {
+    /// Whether its task has ended without giving its callers their results.
+    pub(super) fn is_lost(&self) -> bool {
+        self.phase == Phase::Done
+            && self.callers.first().is_some_and(|(_, caller)| caller.result.is_none())
+    }
+
     fn wake(&mut self, wakes: &mut Wakes) {
         if let Some(task) = self.task.take() {
             wakes.push(task);

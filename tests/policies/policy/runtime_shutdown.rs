@@ -1,10 +1,11 @@
 //! Policies that outlive their runtime, such as one in a `static` that several tests use. Operations that
 //! wait for a timer return an error immediately, if they can return one.
 
-use futures::{StreamExt as _, stream};
+use futures::{FutureExt as _, StreamExt as _, stream};
 use mtaio::policy::{Batcher, BatcherError, GaveUp, Policy, PolicyError, Retry};
 use mtaio::stream::retry_stream;
 use mtaio::time::{Backoff, timeout};
+use mtaio_runtime::{Ambient, Instant};
 use mtaio_test::{Host, LONG, Sim, SmolOwn, TokioCurrentThread, block_on, ms, watched};
 
 fn a_pause_ends<H: Host>(name: &'static str) {
@@ -33,6 +34,11 @@ fn a_batch_ends<H: Host>(name: &'static str) {
     });
     let others = batcher.clone();
     assert_eq!(watched(name, move || block_on(others.call(1))), Err(BatcherError::RuntimeGone));
+
+    // Under a deadline, a wait would ask that runtime for a timer, for which tokio prints a panic.
+    let call = Ambient::current().with_deadline(Instant::ZERO).attach(batcher.call(1));
+    assert_eq!(call.now_or_never(), Some(Err(BatcherError::RuntimeGone)), "{name}");
+
     // A loop of such calls lets the timeout around it run.
     let timed_out = watched(name, move || {
         TokioCurrentThread::run(async |rt| {
