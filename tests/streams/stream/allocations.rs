@@ -73,6 +73,17 @@ fn others() {
     assert!(burst <= 100 + 10, "expected one allocation per 64 items: {burst}");
 }
 
+/// A program may have such a stream for each of its connections or keys.
+#[test]
+fn a_window_that_has_one_item_takes_little_memory() {
+    let quiet = || stream::iter([1_u64]).chain(stream::pending());
+    let windows = quiet().window(1_000, 1).unwrap().without_tail();
+    for mut stream in [quiet().batch(1_000).unwrap(), windows] {
+        let bytes = measure(|| assert_eq!(stream.next().now_or_never(), None)).bytes_current;
+        assert!(bytes <= 64, "one item takes {bytes} bytes");
+    }
+}
+
 /// Returns the capacity of each batch, for bursts of 256-byte rows with these lengths.
 fn capacities(max_size: usize, bursts: &[usize]) -> Vec<usize> {
     mtaio_sim::Sim::run(0, async |rt| {
