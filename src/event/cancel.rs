@@ -8,7 +8,7 @@ use super::depth::Level;
 use super::event::Routed;
 use super::handler::Role;
 use super::registry::{Entry, Registry};
-use super::report::Report;
+use super::report::{Outcome, Report};
 use crate::contain::discard;
 
 /// Polls each invalidation once, in order, and reports the other handlers as skipped.
@@ -26,7 +26,7 @@ pub(super) fn skip<'a>(
     for entry in listeners.filter(|entry| !entry.is_removed()) {
         if entry.handler.role == Role::Handler || is_too_deep {
             registry.hooks.on_skip(&routed.event, entry.id);
-        } else if let Some(report) = poll_once(entry, routed) {
+        } else if let Poll::Ready(Outcome::Other(report)) = poll_once(entry, routed) {
             for failure in &report.failures {
                 registry.hooks.on_error(&routed.event, failure);
             }
@@ -35,15 +35,15 @@ pub(super) fn skip<'a>(
     }
 }
 
-/// Starts a call and drops it. Returns its report, if it has ended with one.
-fn poll_once(entry: &Entry, routed: &Arc<Routed>) -> Option<Box<Report>> {
+/// Starts a call and drops it.
+fn poll_once(entry: &Entry, routed: &Arc<Routed>) -> Poll<Outcome> {
     let mut call = match entry.handler.prepare(entry.id) {
         Ok(call) => call,
-        Err(panic) => return Report::of_panic(entry.id, panic),
+        Err(panic) => return Poll::Ready(Report::of_panic(entry.id, panic)),
     };
 
     // With a no-op waker, the call doesn't yield to other tasks before it has done its work.
     let polled = call(&mut Some(Arc::clone(routed)), &mut Context::from_waker(Waker::noop()));
     discard(call);
-    if let Poll::Ready(outcome) = polled { outcome } else { None }
+    polled
 }

@@ -208,9 +208,13 @@ impl<'a> Dispatch<'a> {
     #[inline]
     fn add(&mut self, outcome: Outcome) {
         match outcome {
-            // The handler ran, and the event continues. This is the usual outcome, and needs no report of its own.
-            None => self.report.ran += 1,
-            Some(part) => self.add_part(*part),
+            Outcome::Ran => self.report.ran += 1,
+            Outcome::RanPiped => {
+                self.report.ran += 1;
+                self.report.piped += 1;
+            }
+            Outcome::Nothing => {}
+            Outcome::Other(part) => self.add_part(*part),
         }
     }
 

@@ -57,6 +57,24 @@ fn an_emit() {
     );
 }
 
+/// Each view or emitter that an event enters allocates one step of its route, and no report.
+#[test]
+fn an_emit_through_a_view_or_a_pipe() {
+    let (emitter, target, wakes) = (EventEmitter::new(), EventEmitter::new(), Wakes::new());
+    emitter.named::<u32>("passes").filter(|_| true).on(async |_: &u32| {});
+    emitter.named::<u32>("is filtered").filter(|_| false).on(async |_: &u32| {});
+    emitter.named::<u32>("is piped").pipe(&target);
+    target.named::<u32>("is piped").on(async |_: &u32| {});
+
+    let allocations = ["passes", "is filtered", "is piped"].map(|name| {
+        let emit = || now(emitter.emit_named(name, 1_u32), &wakes);
+        (0..3).for_each(|_| emit());
+        measure(emit).count_total
+    });
+    assert_eq!(allocations, [3, 2, 3]);
+    assert_eq!((emitter.stats().ran, target.stats().ran), (4, 4));
+}
+
 /// The calls of its handlers are kept for the next emit, but not the event.
 #[test]
 fn an_event_is_dropped_after_its_emit_unless_it_is_kept() {
