@@ -23,7 +23,7 @@ const PLACES = [
   [/^mtaio_fault_node_(.+)$/, 'faults', ['name']],
   [/^mtaio_lease_(.+)$/, 'leases', ['name']],
   [/^mtaio_emitter_(.+)$/, 'emitters', ['name']],
-  [/^mtaio_buffered_(.+)$/, 'subscribers', ['name'], 'buffered handler'],
+  [/^mtaio_batch_listener_(.+)$/, 'subscribers', ['name'], 'buffered handler'],
   [/^mtaio_subscriber_(.+)$/, 'subscribers', ['name'], 'topic'],
   [/^mtaio_broadcast_(.+)$/, 'subscribers', ['name'], 'broadcast'],
   [/^mtaio_topics_(.+)$/, 'topics', ['name']],

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex};
 
 use futures::future::join_all;
 use mtaio::event::{BufferedSubscription, EventEmitter, Flow};
+use mtaio::monitor::Registry;
 use mtaio::queue::{BatchWriter, Overflow, Queue};
 use mtaio::time::Deadline;
 use mtaio::{Runtime, RuntimeExt};
@@ -35,6 +36,7 @@ in_virtual_time!(
     the_buffer_matches_a_model,
     a_stuck_shutdown_ends_at_its_limit,
     a_handler_that_feeds_a_writer_loses_nothing_in_an_outage,
+    the_metrics_have_the_names_that_installed_alert_rules_use,
 );
 
 /// The events that a handler has started on.
@@ -340,6 +342,22 @@ async fn a_handler_that_feeds_a_writer_loses_nothing_in_an_outage<R: Runtime>(rt
     }
     writer.shutdown(LONG).await.unwrap();
     assert_eq!(all(&seen), Vec::from_iter(0..3_000));
+}
+
+async fn the_metrics_have_the_names_that_installed_alert_rules_use<R: Runtime>(rt: R) {
+    let emitter = EventEmitter::new();
+    let fail = async |_: &Number| Err::<(), _>("no");
+    let audit = emitter.of().subscribe_buffered(&rt, Overflow::Block(1), fail).unwrap();
+    emitter.emit(Number(1)).await;
+    audit.shutdown(LONG).await.unwrap_err();
+
+    let registry = Registry::new();
+    registry.watch("audit", move || audit.stats()).unwrap();
+    let text = registry.render();
+    for (counter, count) in [("dropped", 0), ("batches", 1), ("events", 1), ("failed", 1)] {
+        let line = format!("mtaio_batch_listener_{counter}_total{{name=\"audit\"}} {count}\n");
+        assert!(text.contains(&line), "{text}");
+    }
 }
 
 #[test]

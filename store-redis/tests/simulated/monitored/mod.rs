@@ -93,7 +93,7 @@ const EVENTS: [(&str, &str); 23] = [
     ("has tasks that panic", "executor_panics_total"),
     ("had to be restarted", "supervisor_restarts_total"),
     ("has handlers that fail", "emitter_failed_total"),
-    ("has a handler that fails", "buffered_failed_total"),
+    ("has a handler that fails", "batch_listener_failed_total"),
     ("skips items after errors", "pipeline_stage_errors_total"),
     ("is using its fallback", "shared_limit_fallback_total"),
     ("loses its lease", "lease_lost_total"),
