@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use mtaio::queue::{BatchWriter, BatchWriterBuilder, WriteError};
+use mtaio::time::Backoff;
 use mtaio::{Retryable, Runtime, RuntimeExt};
 use mtaio_test::{in_virtual_time, ms, poll_once};
 
@@ -71,6 +72,25 @@ async fn an_outage_keeps_puts_and_the_writes_that_still_wait<R: Runtime>(rt: R) 
     assert!(ended.unwrap_err().was_sent() && waiting.is_ok());
     writer.shutdown(SECOND).await.unwrap();
     assert_eq!((discarded(&sink), sink.stored.all()), (vec![0], vec![1, 2]));
+}
+
+async fn a_put_behind_a_write_that_has_ended_gets_its_whole_retry_time<R: Runtime>(rt: R) {
+    let clock = rt.clone();
+    let recovers = rt.now() + 70 * SECOND;
+    let builder = builder(&rt).backoff(Backoff::constant(SECOND)).max_retry_time(MINUTE);
+    let (writer, sink) = Sink::attach(&rt, builder, move |_| {
+        (CALL, if clock.now() < recovers { Reply::Down } else { Reply::Stored })
+    });
+
+    let late_put = async {
+        rt.sleep(45 * SECOND).await;
+        fill(&writer, [2]);
+    };
+    let (ended, _, ()) =
+        futures::join!(writer.write(0, 50 * SECOND), writer.write(1, HOUR), late_put);
+    assert!(ended.unwrap_err().was_sent());
+    writer.shutdown(MINUTE).await.unwrap();
+    assert!(sink.stored.all().contains(&2));
 }
 
 async fn an_item_that_panics_is_discarded_once_the_sink_has_stored_another<R: Runtime>(rt: R) {
@@ -224,6 +244,7 @@ in_virtual_time!(
     seeds = 10;
     a_write_that_is_invalid_misses_blocks_others_only_until_it_ends,
     an_outage_keeps_puts_and_the_writes_that_still_wait,
+    a_put_behind_a_write_that_has_ended_gets_its_whole_retry_time,
     an_item_that_panics_is_discarded_once_the_sink_has_stored_another,
     a_first_item_that_panics_is_discarded_after_ten_minutes,
     a_first_item_that_panics_is_discarded_once_try_put_overflows,

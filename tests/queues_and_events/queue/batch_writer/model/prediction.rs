@@ -501,7 +501,7 @@ impl Model {
         self.suspects.clear();
         self.is_unblocking = false;
 
-        if self.batch.last().copied() == self.last_sent {
+        if self.batch.last().copied() == self.last_sent || plan.max_retry_time.is_some() {
             self.retry_time = Duration::ZERO;
         }
         self.end_batch(plan, outcome);
