@@ -81,6 +81,21 @@ async fn one_writer_that_has_lost_a_put_is_kept_so_that_a_shutdown_fails<R: Runt
     assert_eq!((lost, writers.len()), (1, 2));
 }
 
+async fn a_writer_that_was_shut_down_is_evicted_although_it_has_lost_a_put<R: Runtime>(rt: R) {
+    let writers = PerKey::<u32, _>::builder(&rt).build(|rt, _| {
+        BatchWriter::builder(rt, 10).build(async |_: Vec<u32>| Err::<(), _>("invalid"), |_| true)
+    });
+    let writers = writers.unwrap();
+
+    // The tenant 1 returns after its shutdown.
+    for tenant in [1, 2, 1] {
+        writers.get(&tenant).unwrap().try_put(tenant).unwrap();
+        keep_busy(&rt, &writers, 20).await;
+        writers.get(&tenant).unwrap().shutdown(MINUTE).await.unwrap_err();
+        keep_busy(&rt, &writers, 20).await;
+    }
+}
+
 async fn a_debouncer_is_kept_while_it_has_unsaved_values<R: Runtime>(rt: R) {
     let sink = Sink::new(&rt);
     let stored = Arc::clone(&sink.stored);
@@ -104,5 +119,6 @@ in_virtual_time!(
     seeds = 3;
     a_writer_is_kept_while_it_has_pending_items_or_clones,
     one_writer_that_has_lost_a_put_is_kept_so_that_a_shutdown_fails,
+    a_writer_that_was_shut_down_is_evicted_although_it_has_lost_a_put,
     a_debouncer_is_kept_while_it_has_unsaved_values,
 );
