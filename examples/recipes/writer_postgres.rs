@@ -42,8 +42,8 @@ fn is_invalid(error: &sqlx::Error) -> bool {
         let code = error.code();
         // A row whose partition doesn't exist yet counts as invalid, so create partitions ahead of
         // time. If a trigger rejects rows with `RAISE EXCEPTION`, add the class `P0`. Otherwise,
-        // such a row blocks the writer. So does a value that is too large for an index other than a
-        // B-tree, so limit its length first.
+        // such a row blocks the writer until its `write` ends. So does a value that is too large for
+        // an index other than a B-tree, so limit its length first.
         code.starts_with("22") || code.starts_with("23") || (code == "54000" && is_of_index)
     })
 }
