@@ -1,10 +1,12 @@
 //! An alert whose handler fails is retried.
 
+use std::future::pending;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use mtaio::event::EventEmitter;
 use mtaio::monitor::{Alert, Counter, Monitor, MonitorBuilder, Registry, Rule, Severity, Signal};
+use mtaio::time::timeout;
 use mtaio::{GiveUp, RetryAfter, Runtime, RuntimeExt};
 use mtaio_test::{in_virtual_time, on_every_runtime};
 
@@ -140,8 +142,74 @@ async fn other_alerts_pass_one_that_fails<R: Runtime>(rt: R) {
     monitor.shutdown().await;
 }
 
+async fn a_retry_that_hangs_does_not_hold_up_other_handlers<R: Runtime>(rt: R) {
+    let calls = Counter::new();
+    let count = calls.clone();
+    let monitor = builder(&rt).on_alert(async move |_: &Alert| {
+        count.inc();
+        if count.get() == 1 { Err::<(), _>("refused") } else { pending().await }
+    });
+    let chat = Pager::down();
+    let monitor = chat.add_to(monitor).build().unwrap();
+    monitor.alert(Severity::Critical, "first");
+    rt.sleep(MINUTE).await;
+
+    chat.recover();
+    monitor.alert(Severity::Critical, "last");
+    monitor.shutdown().await;
+    let mut pages = chat.pages();
+    pages.sort();
+    assert_eq!(pages, ["first by hand", "last by hand"]);
+    assert_eq!(calls.get(), 2);
+}
+
+async fn a_handler_whose_calls_time_out_gets_one_at_a_time<R: Runtime>(rt: R) {
+    let outage_end = rt.now() + 5 * MINUTE;
+    let [started, ended] = [(); 2].map(|()| Counter::new());
+    let pages = Arc::new(Mutex::new(Vec::new()));
+    let (clock, sent) = (rt.clone(), Arc::clone(&pages));
+    let monitor = builder(&rt).on_alert(async move |alert: &Alert| {
+        assert_eq!(started.get(), ended.get());
+        started.inc();
+        let delay = if clock.now() < outage_end { MINUTE } else { SECOND };
+        let result = timeout(&clock, 10 * SECOND, clock.sleep(delay)).await;
+        ended.inc();
+        result.map(|()| sent.lock().unwrap().push(alert.message.to_string()))
+    });
+    let monitor = monitor.build().unwrap();
+
+    for number in 0..10 {
+        monitor.alert(Severity::Critical, number.to_string());
+        rt.sleep(7 * SECOND).await;
+    }
+    monitor.delivered().await;
+    assert_eq!((pages.lock().unwrap().len(), monitor.stats().dropped), (10, 0));
+}
+
+/// The example of `on_alert`.
+#[test]
+fn the_documented_handler_survives_a_call_that_hangs() {
+    async fn send_page(_text: String) -> anyhow::Result<()> {
+        pending().await
+    }
+
+    sim(|rt| async move {
+        let monitor = builder(&rt)
+            .on_alert(async move |alert: &Alert| {
+                timeout(&rt, Duration::from_secs(10), send_page(alert.to_string())).await?
+            })
+            .start()
+            .unwrap();
+        monitor.alert(Severity::Critical, "the database is down");
+        monitor.delivered().await;
+        assert!(monitor.stats().failed > 1);
+    });
+}
+
 in_virtual_time!(
     seeds = 20;
+    a_retry_that_hangs_does_not_hold_up_other_handlers,
+    a_handler_whose_calls_time_out_gets_one_at_a_time,
     only_the_handler_that_failed_is_called_again_and_in_order,
     other_alerts_pass_one_that_fails,
 );

@@ -17,7 +17,7 @@ const FIRST_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
 /// The undelivered alerts of one handler, oldest first. Of the alerts of one series, only the
-/// oldest is ever passed to the handler.
+/// oldest is ever passed to the handler. A retry never overlaps another call of the handler.
 #[derive(Default)]
 pub(super) struct Backlog {
     entries: VecDeque<Entry>,
@@ -68,6 +68,7 @@ impl Backlog {
     /// Adds an alert that is being emitted. Returns its id if the handler may be called immediately.
     pub(super) fn add(&mut self, alert: Alert, now: Instant) -> Option<u64> {
         let expires = now.saturating_add(MAX_AGE);
+        let is_retrying = self.entries.iter().any(|entry| entry.state == State::Retrying);
         let previous = self.entries.iter_mut().rfind(|it| is_same_series(&it.alert, &alert));
         let state = match previous {
             // A repeat replaces the alert, so that repeats don't crowd out other alerts.
@@ -77,6 +78,7 @@ impl Backlog {
                 return None;
             }
             Some(_) => State::Blocked,
+            None if is_retrying => State::Due(Instant::ZERO),
             None => State::FirstCall,
         };
 
@@ -86,14 +88,18 @@ impl Backlog {
         (state == State::FirstCall).then_some(id)
     }
 
-    /// Returns when the next retry is due.
+    /// Returns when the next retry is due, or `None` during a first call.
     pub(super) fn next_due(&self) -> Option<Instant> {
+        if self.entries.iter().any(|entry| entry.state == State::FirstCall) {
+            return None;
+        }
         let due = |entry: &Entry| if let State::Due(at) = entry.state { Some(at) } else { None };
         self.entries.iter().filter_map(due).min()
     }
 
-    /// Starts the oldest alert's retry among those that are due at `due`, and returns its id.
-    pub(super) fn start_retry(&mut self, due: Instant) -> Option<(u64, Alert)> {
+    /// Starts the next retry if it is due by `time`, and returns its id. The oldest alert wins a tie.
+    pub(super) fn start_retry(&mut self, time: Instant) -> Option<(u64, Alert)> {
+        let due = self.next_due().filter(|due| *due <= time)?;
         let entry = self.entries.iter_mut().find(|it| it.state == State::Due(due))?;
         entry.state = State::Retrying;
         Some((entry.id, entry.alert.clone()))
@@ -146,7 +152,7 @@ impl Backlog {
         self.entries.len()
     }
 
-    /// Returns the number of alerts that have failed, or are behind one that has.
+    /// Returns the number of alerts that have failed, or wait for another one's retry.
     pub(super) fn waiting(&self) -> usize {
         self.entries.iter().filter(|entry| entry.state != State::FirstCall).count()
     }

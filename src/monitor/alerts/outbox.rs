@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 use std::thread::{self, ThreadId};
 use std::time::Duration;
 
-use futures_util::future::{Either, select};
-use mtaio_runtime::{DynRuntime, Runtime, RuntimeExt};
+use futures_util::future::{join, select};
+use mtaio_runtime::{Runtime, RuntimeExt};
 
 use super::alert::Alert;
 use super::backlog::Backlog;
@@ -46,35 +46,20 @@ impl Outbox {
         })
     }
 
-    /// Returns the delivery task, which makes one emit or retry at a time. New alerts go first.
-    pub(super) fn deliver(
-        self: Arc<Self>,
-        rt: DynRuntime,
-        emitter: EventEmitter,
-    ) -> impl Future<Output = ()> {
+    /// Returns the delivery task, which emits one alert at a time, and makes the retries.
+    pub(super) fn deliver(self: Arc<Self>, emitter: EventEmitter) -> impl Future<Output = ()> {
         let ended = self.ended.clone().drop_guard();
         async move {
             let _ended = ended;
-            loop {
-                let next = match select(pin!(self.queue.get()), pin!(self.retries.next())).await {
-                    Either::Left((Ok(alert), _)) => Either::Left(alert),
-                    Either::Left((Err(_), _)) => return,
-                    Either::Right((retry, _)) => Either::Right(retry),
-                };
-
-                match next {
-                    Either::Left(alert) => {
-                        let report = self.run_handlers(emitter.emit(alert)).await;
-                        self.failed.fetch_add(report.failed() as u64, Ordering::Relaxed);
-                        // This can't fail right after `get`.
-                        let _ = self.queue.task_done();
-                    }
-                    Either::Right((key, alert)) => {
-                        self.run_handlers(self.retries.retry(key, &alert)).await;
-                        rt.yield_now().await;
-                    }
+            let emits = async {
+                while let Ok(alert) = self.queue.get().await {
+                    let report = emitter.emit(alert).await;
+                    self.failed.fetch_add(report.failed() as u64, Ordering::Relaxed);
+                    // This can't fail right after `get`.
+                    let _ = self.queue.task_done();
                 }
-            }
+            };
+            join(self.run_handlers(emits), self.run_handlers(self.retries.run())).await;
         }
     }
 

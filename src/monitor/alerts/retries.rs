@@ -1,15 +1,15 @@
 //! Calls the `on_alert` handlers, and calls them again for the alerts on which they have failed.
 //!
 //! The emitter makes the first call, so that its order, hooks and `Flow` apply. A retry goes only
-//! to the handler that failed.
+//! to the handler that failed, and runs beside the emits, so it delays no other receiver.
 
 use std::error::Error;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use futures_util::future::{BoxFuture, Either, select};
-use mtaio_runtime::{DynRuntime, Instant, Runtime};
+use futures_util::future::{BoxFuture, Either, join_all, select};
+use mtaio_runtime::{DynRuntime, Runtime, RuntimeExt};
 
 use super::alert::Alert;
 use super::backlog::{Backlog, Loss, Outcome};
@@ -47,7 +47,7 @@ pub(super) struct Retries {
 
 /// An alert in the backlog of a handler.
 #[derive(Clone, Copy)]
-pub(super) struct Key {
+struct Key {
     handler: usize,
     id: u64,
 }
@@ -92,11 +92,23 @@ impl Retries {
         result
     }
 
-    /// Waits until a retry is due. Pass it to [`retry`](Self::retry). This is cancel safe.
-    pub(super) async fn next(&self) -> (Key, Alert) {
+    /// Makes the retries of all handlers, one at a time for each. It ends only if there is no handler.
+    pub(super) async fn run(&self) {
+        let of_handler = |handler| async move {
+            loop {
+                let (key, alert) = self.next(handler).await;
+                self.retry(key, &alert).await;
+                self.rt.yield_now().await;
+            }
+        };
+        join_all((0..self.handlers.len()).map(of_handler)).await;
+    }
+
+    /// Waits until a retry of this handler is due, and starts it.
+    async fn next(&self, handler: usize) -> (Key, Alert) {
         loop {
             let changed = self.changed.changed_since(self.changed.version());
-            let Some((due, handler)) = self.next_due() else {
+            let Some(due) = lock(&self.handlers[handler].1).next_due() else {
                 changed.await;
                 continue;
             };
@@ -109,7 +121,7 @@ impl Retries {
         }
     }
 
-    pub(super) async fn retry(&self, key: Key, alert: &Alert) {
+    async fn retry(&self, key: Key, alert: &Alert) {
         let called = Contained::new(self.call(key.handler, alert)).await;
         let (result, outcome) = called.unwrap_or_else(|panic| {
             let error = panic.message().to_string().into();
@@ -135,12 +147,6 @@ impl Retries {
     /// Adds up a number over the backlogs of all handlers.
     pub(super) fn sum<T: std::iter::Sum>(&self, number: impl Fn(&Backlog) -> T) -> T {
         self.handlers.iter().map(|(_, backlog)| number(&lock(backlog))).sum()
-    }
-
-    /// Returns the time and the handler of the earliest retry.
-    fn next_due(&self) -> Option<(Instant, usize)> {
-        let handlers = self.handlers.iter().enumerate();
-        handlers.filter_map(|(index, (_, backlog))| Some((lock(backlog).next_due()?, index))).min()
     }
 
     async fn call(&self, handler: usize, alert: &Alert) -> (Result<Flow, BoxError>, Outcome) {
