@@ -74,7 +74,7 @@ fn trivial(host: &TokioHost, length: u64) -> Benchmark {
             let opened = stages.open(&rt).await?;
             for count in runs(count, length) {
                 let (results, report) = stages.run(&rt, items(count)).collect().await;
-                report.into_result()?;
+                let _ = report.into_result()?;
                 check("results", black_box(results).len() as u64, count)?;
             }
             Ok(opened.close().await?)
@@ -99,7 +99,7 @@ fn batch(host: &TokioHost, size: usize, within: Option<Duration>) -> Benchmark {
             let batch = within.into_iter().fold(Batch::size(size), Batch::within);
             let stages = pipeline::<Infallible>().batch(batch, count_items).build()?;
             let (counts, report) = stages.run(&rt, items(count)).collect().await;
-            report.into_result()?;
+            let _ = report.into_result()?;
             check("items", counts.into_iter().sum(), count)
         }
     });

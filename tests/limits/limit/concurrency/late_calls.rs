@@ -116,7 +116,7 @@ async fn a_call_that_gets_its_deadline_while_it_waits_can_be_late<R: Runtime>(rt
     };
     let (result, ()) = futures::join!(Deadline::after(&rt, ms(100)).run(&rt, late), release);
     assert!(matches!(result, Ok(Err(AcquireError::Elapsed(_)))), "{result:?}");
-    patient.await.expect("the permit should pass to the next waiter");
+    drop(patient.await.expect("the permit should pass to the next waiter"));
 }
 
 async fn a_handle_can_admit_late_calls<R: Runtime>(rt: R) {

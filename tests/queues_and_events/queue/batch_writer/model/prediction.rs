@@ -388,7 +388,7 @@ impl Model {
             Reply::Invalid => return self.refuse(plan, took),
             Reply::RetryAfter(pause) => self.fail(plan, took, pause, None),
             Reply::Down | Reply::GiveUp | Reply::Panic => {
-                self.fail(plan, took, Duration::ZERO, Some(has_overflowed))
+                self.fail(plan, took, Duration::ZERO, Some(has_overflowed));
             }
         }
 
