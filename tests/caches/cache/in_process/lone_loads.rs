@@ -56,6 +56,19 @@ fn a_load_that_is_dropped_under_the_lock_blocks_nobody() {
 }
 
 #[test]
+fn a_closure_that_owns_a_load_is_dropped_without_the_lock_on_a_miss() {
+    Sim::run(0, |rt| async move {
+        let cache = Cache::builder(10).shards(1).default_ttl(ms(10)).build(&rt).unwrap();
+        cache.insert(0, 0);
+        let mut load = Box::pin(cache.get_or_load(&1, hang));
+        assert!(poll!(&mut load).is_pending());
+
+        assert_eq!(cache.with(&2, |_| drop(load)), None);
+        assert_eq!(cache.get_or_load(&1, seven).await.unwrap(), 7);
+    });
+}
+
+#[test]
 fn dropped_and_invalidated_loads_leave_no_memory_behind() {
     Sim::run(0, |rt| async move {
         let cache = Cache::builder(10).shards(1).build(&rt).unwrap();
