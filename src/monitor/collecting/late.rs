@@ -2,9 +2,9 @@
 
 /// The built-in metrics that a watched component reports only after it has run, and their help.
 ///
-/// A monitor doesn't report them as unknown, and the OpenTelemetry bridge creates their instruments
-/// in advance.
-pub const LATE_METRICS: [(&str, &str); 22] = [
+/// A monitor doesn't report them as unknown, and a bridge to another metrics library can create their
+/// instruments in advance. A name that ends in `_total` is a counter, and the others are gauges.
+pub const LATE_METRICS: &[(&str, &str)] = &[
     ("mtaio_adaptive_concurrency_latency_seconds", "Latency without queueing."),
     ("mtaio_cache_error_hits_total", "Misses that found a cached error."),
     ("mtaio_cache_stale_total", "Expired values returned."),

@@ -107,7 +107,7 @@ async fn keep<P: Limiter>(
     let command = || poll_fn(|_| lock(&mailbox).command.take().map_or(Poll::Pending, Poll::Ready));
     loop {
         match command().await {
-            Command::Sample => limiter.sample(&permit),
+            Command::Sample => limiter.report_first_item(&permit),
             Command::StopTiming => limiter.stop_timing(&permit),
             Command::Complete(outcome) => break limiter.complete(permit, outcome),
             Command::Refund => break limiter.refund(permit, weight),
