@@ -18,9 +18,12 @@ pub(crate) fn list<'a>(catalog: &mut Catalog<'a>, host: &'a TokioHost) {
     for live in [10, 100_000] {
         catalog.add(format!("child token beside {live}"), move || Ok(child_token(live)));
     }
-    for watchers in [1, 1_000] {
-        let name = format!("`Observable`, per watcher of {watchers}");
-        catalog.add(name, move || Ok(observable(host, watchers)));
+    // A watcher on another thread could skip values.
+    if host.runtime.metrics().num_workers() == 1 {
+        for watchers in [1, 1_000] {
+            let name = format!("`Observable`, per watcher of {watchers}");
+            catalog.add(name, move || Ok(observable(host, watchers)));
+        }
     }
     for items in [10, 10_000] {
         let name = format!("`TaskExecutor::map`, per item of {items}");
