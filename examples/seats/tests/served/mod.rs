@@ -50,8 +50,12 @@ impl Served {
     }
 
     pub fn terminate(&self) {
+        self.signal("-TERM");
+    }
+
+    fn signal(&self, signal: &str) {
         let pid = self.program.id().to_string();
-        assert!(Command::new("kill").args(["-TERM", &pid]).status().unwrap().success());
+        assert!(Command::new("kill").args([signal, &pid]).status().unwrap().success());
     }
 
     /// Waits for the process to exit, and returns whether it succeeded.
@@ -178,17 +182,25 @@ fn a_response_that_is_cut_off_fails_the_shutdown() {
     assert_eq!(service.program.wait().unwrap().code(), Some(1));
 }
 
-/// The first signal starts the graceful shutdown, including its delay. The second one ends the
-/// process.
+/// The first signal starts the graceful shutdown, including its delay. Only Ctrl-C cuts it short.
 #[test]
-fn a_second_signal_exits_immediately() {
+fn a_shutdown_survives_another_sigterm_but_not_ctrl_c() {
     let mut service = Served::start(&format!("{PROGRAM} --pause 60"), 256);
     let ready = "GET /ready HTTP/1.1\r\nhost: seats\r\nconnection: close\r\n\r\n";
     service.terminate();
     while !service.ask(ready).starts_with("HTTP/1.1 503") {
         sleep(SOON);
     }
+
     service.terminate();
+    sleep(SOON);
+    assert!(service.ask(ready).starts_with("HTTP/1.1 503"), "the shutdown should continue");
+
+    // Ctrl-C is ignored for a second after the first signal.
+    while service.program.try_wait().unwrap().is_none() {
+        service.signal("-INT");
+        sleep(SOON);
+    }
     assert_eq!(service.program.wait().unwrap().code(), Some(1));
 }
 
