@@ -58,7 +58,7 @@ async fn fetch_price(item: String) -> anyhow::Result<Option<u32>> {
         return Ok(None);
     }
     anyhow::ensure!(response.status() != StatusCode::BAD_REQUEST, GiveUp::new("400 Bad Request"));
-    Ok(Some(response.error_for_status()?.text().await?.trim().parse().map_err(GiveUp::new)?))
+    Ok(Some(response.error_for_status()?.text().await?.trim().parse()?))
 }
 
 async fn handle(

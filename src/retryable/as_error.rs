@@ -6,15 +6,36 @@ use std::error::Error;
 use std::fmt;
 use std::ops::DerefMut;
 
-/// An error whose sources can be inspected. `Via` keeps the implementations from overlapping.
+/// An error whose sources can be inspected: a [`std::error::Error`], a string, or an error from
+/// anyhow, eyre or a box.
+///
+/// Caches, breakers and endpoints use it to find a [`GiveUp`](crate::GiveUp). You need to name it
+/// only in generic code. `Via` keeps the implementations from overlapping, and the compiler infers
+/// it. For your own type, implement `Error` instead.
+///
+/// # Examples
+///
+/// ```
+/// use mtaio::TtlCache;
+/// use mtaio::cache::LoadError;
+/// use mtaio::error::AsError;
+///
+/// async fn price<E: AsError<Via> + Send + Sync + 'static, Via>(
+///     prices: &TtlCache<u32, u32>,
+///     fetch: impl Future<Output = Result<u32, E>>,
+/// ) -> Result<u32, LoadError<E>> {
+///     prices.get_or_load(&7, || fetch).await
+/// }
+/// ```
 #[diagnostic::on_unimplemented(
     message = "mtaio can't tell whether a `{Self}` is permanent",
     label = "expected a `std::error::Error`, a string, or an error from anyhow, eyre or a box",
     note = "for a retry, pass `|error: &{Self}| -> Verdict` to `settings` or `classify`",
     note = "for a circuit breaker, use `run_with` or `breaker_with`, and pass `|error: &{Self}| -> bool`",
-    note = "for `Endpoints` or `retry_stream`, implement `std::error::Error`, or convert the error with `map_err`"
+    note = "for a cache's loader, `Endpoints` or `retry_stream`, implement `std::error::Error`, or convert the error with `map_err`"
 )]
 pub trait AsError<Via> {
+    /// Returns the error, or a stand-in without sources if it is a string.
     fn as_error(&self) -> &(dyn Error + 'static);
 }
 

@@ -31,11 +31,11 @@ fn a_load_continues_whichever_caller_is_cancelled() {
                         let _alive = census.enter();
                         rt.sleep(ms(3)).await;
                         // Some loads fail. Their waiting callers get the error.
-                        if number == 3 { Err(number) } else { Ok(number) }
+                        if number == 3 { Err("down") } else { Ok(number) }
                     };
                     match cache.get_or_load(&7, load).await {
                         Ok(value) => assert_ne!(value, 3),
-                        Err(error) => assert_eq!(error.failure(), Some(&3)),
+                        Err(error) => assert_eq!(error.failure(), Some(&"down")),
                     }
                 })
             })
@@ -44,7 +44,7 @@ fn a_load_continues_whichever_caller_is_cancelled() {
             done_or_dropped(caller.await);
         }
         assert_eq!((census.now(), census.most()), (0, 1), "loads should not overlap");
-        let value = cache.get_or_load(&7, || async { Ok::<_, u32>(9) }).await;
+        let value = cache.get_or_load(&7, || async { Ok::<_, &str>(9) }).await;
         assert!(value.is_ok());
     });
 }

@@ -99,6 +99,7 @@ where
         &self,
         keys: Few<K>,
         load: F,
+        removes_stale: fn(&E) -> bool,
     ) -> Result<Resolved<K, V>, LayeredError<E>>
     where
         F: FnOnce(Few<K>) -> Fut,
@@ -118,6 +119,9 @@ where
         let mut loaded = match pairs.map(Few::from_iter) {
             Ok(pairs) => with_values(missing, pairs, &self.local.hasher),
             Err(error) => {
+                if removes_stale(&error) {
+                    missing.iter().for_each(|one| self.local.remove_stale(&one.key));
+                }
                 missing.iter().for_each(|one| self.local.pause_reloads(&one.key));
                 self.settle();
                 if !gaps_of(&missing).is_empty() {

@@ -6,6 +6,7 @@ use super::ttl_cache::TtlCache;
 use crate::cache::error::LoadError;
 use crate::callback::Callback;
 use crate::macros::{clone_fields, debug_shows};
+use crate::retryable::as_error::AsError;
 use crate::sync::KeyedState;
 
 /// Caches the results of the function `f`. `key` returns the cache key for an argument.
@@ -64,10 +65,10 @@ where
     /// # Cancel safety
     ///
     /// The same as [`get_or_refresh`](TtlCache::get_or_refresh).
-    pub async fn call<A, E>(&self, arg: A) -> Result<V, LoadError<E>>
+    pub async fn call<A, E, Via>(&self, arg: A) -> Result<V, LoadError<E>>
     where
         A: Send + 'static,
-        E: Send + Sync + 'static,
+        E: AsError<Via> + Send + Sync + 'static,
         Key: Fn(&A) -> K,
         F: Callback<A, Output = Result<V, E>> + Send + 'static,
         F::Future: Future<Output = Result<V, E>> + Send + 'static,

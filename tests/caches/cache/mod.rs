@@ -2,6 +2,7 @@
 
 mod codec;
 mod errors;
+mod give_up;
 mod hangs;
 mod in_process;
 mod max_refreshes;

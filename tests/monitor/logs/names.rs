@@ -209,14 +209,14 @@ fn a_cache_logs_its_name_even_for_a_load_that_was_handed_over() {
         let clock = rt.clone();
         let load = async move || {
             clock.sleep(SECOND).await;
-            Err(1_u8)
+            Err("down")
         };
 
         let cancelled = timeout(&rt, ms(10), cache.get_or_refresh(&1, load.clone()));
         let (_, continued) = join(cancelled, cache.get_or_refresh(&1, load)).await;
         continued.unwrap_err();
     });
-    assert_eq!(lines, ["DEBUG [] a load failed cache=\"prices\" error.type=\"u8\""]);
+    assert_eq!(lines, ["DEBUG [] a load failed cache=\"prices\" error.type=\"&str\""]);
 }
 
 #[test]
@@ -230,7 +230,7 @@ fn a_layered_cache_logs_its_namespace() {
             .unwrap();
         let load = async || {
             rt.sleep(SECOND).await;
-            Err(1_u8)
+            Err("down")
         };
 
         let results = join(cache.get_or_load(&1, load), cache.get_or_load(&1, load)).await;

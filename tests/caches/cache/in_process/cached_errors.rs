@@ -1,6 +1,7 @@
 //! `error_ttl`: after a load fails, its key isn't loaded again for a while.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::future::{Ready, ready};
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +14,7 @@ use mtaio_sim::{Explore, Sim};
 use mtaio_test::{Bomb, Held, LONG, first_seeds, ms, on_every_runtime, scaled};
 
 use super::below;
-use super::loading::{Cache, Origin, held_load};
+use super::loading::{Cache, Failed, Origin, held_load};
 
 const ERROR_TTL: Duration = ms(100);
 
@@ -27,11 +28,11 @@ fn build<R: Runtime>(rt: &R, builder: TtlCacheBuilder<u32, u32>) -> Cache {
 
 /// Gets `key`, with a load that returns `result`.
 async fn get(cache: &Cache, key: u32, result: Result<u32, u32>) -> Result<u32, u32> {
-    cache.get_or_load(&key, || ready(result)).await.map_err(failure)
+    cache.get_or_load(&key, || ready(result.map_err(Failed))).await.map_err(failure)
 }
 
-fn failure(error: LoadError<u32>) -> u32 {
-    *error.failure().expect("expected the load's error")
+fn failure(error: LoadError<Failed>) -> u32 {
+    error.failure().expect("expected the load's error").0
 }
 
 /// What a cache with a TTL of 150 ms and a `stale_on_error` of 200 ms must do.
@@ -90,11 +91,11 @@ async fn follows_the_model(rt: Sim) {
         match below(&rt, 30) {
             0..6 => assert_eq!(get(&cache, key, result).await, model.get(key, result, now)),
             6..12 => {
-                let got = cache.get_or_refresh(&key, move || ready(result)).await;
+                let got = cache.get_or_refresh(&key, move || ready(result.map_err(Failed))).await;
                 assert_eq!(got.map_err(failure), model.get(key, result, now));
             }
             12..18 => {
-                let load = |_| ready(result.map(|value| [(key, value)]));
+                let load = |_| ready(result.map(|value| [(key, value)]).map_err(Failed));
                 let got = cache.get_or_load_many([&key], load).await.map_err(failure);
                 assert_eq!(got, model.get(key, result, now).map(|value| vec![Some(value)]));
             }
@@ -144,7 +145,9 @@ async fn many_callers_cause_one_failed_load<R: Runtime>(rt: R) {
         let origin = origin.clone();
         rt.spawn(async move {
             for key in 0..50 {
-                assert!(cache.get_or_load(&key, || ready(Err(origin.next()))).await.is_err());
+                assert!(
+                    cache.get_or_load(&key, || ready(Err(Failed(origin.next())))).await.is_err()
+                );
             }
         })
     });
@@ -154,13 +157,13 @@ async fn many_callers_cause_one_failed_load<R: Runtime>(rt: R) {
 
 async fn a_batch_loads_only_the_keys_without_an_error<R: Runtime>(rt: R) {
     let cache = build(&rt, builder());
-    let fails = |_| ready(Err::<Vec<_>, u32>(1));
+    let fails = |_| ready(Err::<Vec<_>, _>(Failed(1)));
     assert_eq!(cache.get_or_load_many(&[1, 2], fails).await.map_err(failure), Err(1));
     assert_eq!(get(&cache, 1, Ok(0)).await, Err(1));
 
     let load = |keys: Vec<u32>| {
         assert_eq!(keys, [3]);
-        ready(Ok::<_, u32>([(3, 30)]))
+        ready(Ok::<_, Failed>([(3, 30)]))
     };
     assert_eq!(cache.get_or_load_many(&[2, 3], load).await.map_err(failure), Err(1));
     assert_eq!((cache.get(&3), cache.stats().error_hits), (Some(30), 2));
@@ -178,7 +181,10 @@ async fn refreshes_are_retried_once_per_error_ttl<R: Runtime>(rt: R) {
         // Every fourth read finds that the error has expired.
         for _ in 0..20 {
             rt.sleep(ms(30)).await;
-            assert_eq!(cache.get_or_refresh(&7, || ready(Err(1))).await.map_err(failure), Ok(0));
+            assert_eq!(
+                cache.get_or_refresh(&7, || ready(Err(Failed(1)))).await.map_err(failure),
+                Ok(0)
+            );
         }
         assert_eq!(cache.stats().load_failures, 5);
     }
@@ -187,7 +193,7 @@ async fn refreshes_are_retried_once_per_error_ttl<R: Runtime>(rt: R) {
 async fn a_slow_load_is_cached_whether_or_not_a_later_error_has_expired<R: Runtime>(rt: R) {
     for has_expired in [false, true] {
         let cache = build(&rt, builder().load_patience(ms(20)));
-        let (gate, slow) = held_load(&rt, &cache, || Ok::<_, u32>(1)).await;
+        let (gate, slow) = held_load(&rt, &cache, || Ok::<_, Failed>(1)).await;
         assert_eq!(get(&cache, 7, Err(2)).await, Err(2));
         assert_eq!(get(&cache, 7, Err(3)).await, Err(2));
         if has_expired {
@@ -206,7 +212,7 @@ async fn a_slow_load_is_cached_whether_or_not_a_later_error_has_expired<R: Runti
 
 async fn an_error_is_not_cached_if_its_key_was_removed_during_the_load<R: Runtime>(rt: R) {
     let cache = build(&rt, builder());
-    let (gate, caller) = held_load(&rt, &cache, || Err(1_u32)).await;
+    let (gate, caller) = held_load(&rt, &cache, || Err(Failed(1))).await;
     cache.remove(&7);
     gate.open();
     assert!(caller.await.expect("the task should finish").is_err());
@@ -218,7 +224,7 @@ async fn the_error_of_a_load_that_was_handed_over_is_cached<R: Runtime>(rt: R) {
     let origin = rt.clone();
     let first = cache.get_or_refresh(&7, async move || {
         origin.sleep(ms(20)).await;
-        Err(1_u32)
+        Err(Failed(1))
     });
     let first = mtaio::time::timeout(&rt, ms(10), first);
     let second = async {
@@ -253,7 +259,7 @@ async fn an_outage_reloads_each_stale_value_once<R: Runtime>(rt: R) {
     cache.insert_many((0..3_000).map(|key| (key, key)));
     rt.sleep(ms(2)).await;
 
-    let error = Arc::new(());
+    let error = Arc::new(Failed(1));
     for key in (0..3_000).chain(0..3_000) {
         let got = cache.get_or_load(&key, || ready(Err(Arc::clone(&error)))).await;
         assert_eq!(got.ok(), Some(key));
@@ -280,7 +286,15 @@ mtaio_test::in_virtual_time!(
 );
 
 /// An error whose destructor uses the cache, and then panics.
-struct Awkward(Cache, #[expect(dead_code, reason = "it is dropped")] (Held, Bomb));
+#[derive(thiserror::Error)]
+#[error("awkward")]
+struct Awkward(Cache, (Held, Bomb));
+
+impl fmt::Debug for Awkward {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Awkward")
+    }
+}
 
 impl Drop for Awkward {
     fn drop(&mut self) {

@@ -244,10 +244,11 @@ async fn a_waiter_loads_after_an_abandoned_load_panics<R: Runtime>(rt: R) {
     let service = Service::new(&rt, limited(LONG).error_ttl(LONG));
     let gate = Gate::default();
     let opened = gate.clone();
-    let mut caller = Box::pin(service.cache.get_or_refresh::<_, _, _, ()>(&7, async move || {
-        opened.passed().await;
-        panic!("on purpose")
-    }));
+    let mut caller =
+        Box::pin(service.cache.get_or_refresh::<_, _, _, (), _>(&7, async move || {
+            opened.passed().await;
+            panic!("on purpose")
+        }));
     assert!(poll_once(&mut caller).await.is_pending());
     drop(caller);
 

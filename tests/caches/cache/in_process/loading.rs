@@ -8,10 +8,16 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use mtaio::cache::{LoadError, TtlCache, cached};
+use mtaio::error::AsError;
 use mtaio::{Ambient, Instant, Retryable, Runtime, RuntimeExt, Task};
 use mtaio_test::{Gate, eventually, ms, on_every_runtime};
 
 pub type Cache = Arc<TtlCache<u32, u32>>;
+
+/// A loader's error, with a number that identifies the load.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("load {0} failed")]
+pub struct Failed(pub u32);
 
 fn cache<R: Runtime>(rt: &R) -> Cache {
     Arc::new(TtlCache::builder(100).build(rt).expect("valid capacity"))
@@ -32,7 +38,7 @@ impl Origin {
 }
 
 /// Starts a load of key 7, which returns the result of `end` when the gate is opened.
-pub async fn held_load<R: Runtime, E: Send + Sync + 'static>(
+pub async fn held_load<R: Runtime, E: AsError<Via> + Send + Sync + 'static, Via: 'static>(
     rt: &R,
     cache: &Cache,
     end: impl FnOnce() -> Result<u32, E> + Send + 'static,
@@ -86,7 +92,7 @@ async fn an_error_is_shared_and_not_cached<R: Runtime>(rt: R) {
                 let load = || async {
                     begun.open();
                     gate.passed().await;
-                    Err::<u32, _>(origin.next())
+                    Err::<u32, _>(Failed(origin.next()))
                 };
                 cache.get_or_load(&7, load).await.expect_err("the call should fail")
             })
@@ -98,10 +104,10 @@ async fn an_error_is_shared_and_not_cached<R: Runtime>(rt: R) {
     rt.sleep(ms(20)).await;
     gate.open();
     for caller in callers {
-        assert_eq!(caller.await.expect("the task should finish").failure(), Some(&1));
+        assert_eq!(caller.await.expect("the task should finish").failure(), Some(&Failed(1)));
     }
     assert_eq!(cache.stats().load_failures, 1);
-    let again = cache.get_or_load(&7, || async { Ok::<_, u32>(origin.next()) }).await;
+    let again = cache.get_or_load(&7, || async { Ok::<_, Failed>(origin.next()) }).await;
     assert_eq!(again.expect("the load should succeed"), 2);
 }
 
@@ -112,7 +118,7 @@ async fn a_waiter_with_another_error_type_loads_again<R: Runtime>(rt: R) {
         let cache = Arc::clone(&cache);
         async move {
             cache
-                .get_or_load(&7, || async { Ok::<_, u8>(5) })
+                .get_or_load(&7, || async { Ok::<_, Failed>(5) })
                 .await
                 .expect("the load should succeed")
         }
@@ -129,12 +135,12 @@ async fn a_waiter_with_another_error_type_loads_again<R: Runtime>(rt: R) {
 
 async fn a_panic_reaches_only_its_caller_and_another_caller_loads<R: Runtime>(rt: R) {
     let cache = cache(&rt);
-    let (gate, panics) = held_load::<_, Infallible>(&rt, &cache, || panic!("on purpose")).await;
+    let (gate, panics) = held_load::<_, Infallible, _>(&rt, &cache, || panic!("on purpose")).await;
     let waits = rt.spawn({
         let cache = Arc::clone(&cache);
         async move {
             cache
-                .get_or_load(&7, || async { Ok::<_, u8>(5) })
+                .get_or_load(&7, || async { Ok::<_, Failed>(5) })
                 .await
                 .expect("the load should succeed")
         }

@@ -8,7 +8,7 @@ use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::{in_virtual_time, ms};
 
-use crate::cache::in_process::loading::{Cache, Origin};
+use crate::cache::in_process::loading::{Cache, Failed, Origin};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -26,7 +26,7 @@ async fn cache<R: Runtime>(
 async fn many_reads_in_an_outage_call_the_origin_only_twice<R: Runtime>(rt: R) {
     let (cache, origin) =
         (cache(&rt, |cache| cache.stale_on_error(3_600 * SECOND)).await, Origin::default());
-    let fails = async || Err::<u32, _>(origin.next());
+    let fails = async || Err::<u32, _>(Failed(origin.next()));
     for _ in 0..500 {
         assert_eq!(cache.get_or_load(&7, fails).await.expect("expected the stale value"), 70);
     }
@@ -35,17 +35,17 @@ async fn many_reads_in_an_outage_call_the_origin_only_twice<R: Runtime>(rt: R) {
     assert_eq!(cache.stats().stale, 500);
     // Without a stale value there is nothing else to return.
     for number in 1..4 {
-        let failed = async || Err::<u32, u32>(number);
+        let failed = async || Err::<u32, _>(Failed(number));
         assert_eq!(
             cache.get_or_load(&8, failed).await.expect_err("the call should fail").failure(),
-            Some(&number)
+            Some(&Failed(number))
         );
     }
     // A new value ends the backoff.
     cache.insert_with_ttl(7, 71, ms(1));
     rt.sleep(ms(2)).await;
     assert_eq!(
-        cache.get_or_load(&7, async || Ok::<_, u32>(72)).await.expect("the load should succeed"),
+        cache.get_or_load(&7, async || Ok::<_, Failed>(72)).await.expect("the load should succeed"),
         72
     );
 }
@@ -74,9 +74,10 @@ fn the_backoff_grows_for_every_way_to_load() {
         let expected = [0, 0, 1, 3, 7, 15, 31];
         let origin = Origin::default();
         let on_error = cache(&rt, |cache| cache.stale_on_error(3_600 * SECOND)).await;
-        let read = || async { on_error.get_or_load(&7, async || Err(origin.next())).await.ok() };
+        let read =
+            || async { on_error.get_or_load(&7, async || Err(Failed(origin.next()))).await.ok() };
         assert_eq!(asked(&rt, read, &origin).await, expected);
-        let well = async || Ok::<_, u32>(71);
+        let well = async || Ok::<_, Failed>(71);
         assert_eq!(
             on_error.get_or_load(&7, well).await.ok(),
             Some(70),
@@ -93,7 +94,7 @@ fn the_backoff_grows_for_every_way_to_load() {
         let revalidated = cache(&rt, |cache| cache.stale_while_revalidate(3_600 * SECOND)).await;
         let read = || async {
             let origin = origin.clone();
-            revalidated.get_or_refresh(&7, async move || Err(origin.next())).await.ok()
+            revalidated.get_or_refresh(&7, async move || Err(Failed(origin.next()))).await.ok()
         };
         assert_eq!(asked(&rt, read, &origin).await, expected);
     });

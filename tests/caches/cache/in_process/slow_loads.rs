@@ -52,7 +52,7 @@ async fn a_leaked_leader_is_superseded<R: Runtime>(rt: R) {
 
 async fn a_waiter_may_be_leaked_too<R: Runtime>(rt: R) {
     let (cache, origin) = (patient(&rt, ms(30)), Origin::default());
-    let (gate, leads) = held_load::<_, Infallible>(&rt, &cache, || panic!("on purpose")).await;
+    let (gate, leads) = held_load::<_, Infallible, _>(&rt, &cache, || panic!("on purpose")).await;
     // The next caller that would load, and another waiting one.
     forget(&cache, 7).await;
     let waits = rt.spawn({

@@ -132,6 +132,7 @@ async fn a_stale_value_is_counted_even_without_waiters<R: Runtime>(rt: R) {
 
 on_every_runtime!(
     seeds = 10;
+    only_the_caller_that_loads_waits_for_a_hung_origin,
     a_removed_value_is_not_returned,
     a_stale_value_is_counted_even_without_waiters,
 );
@@ -189,5 +190,70 @@ fn a_continued_reload_goes_on() {
         assert_eq!(futures::join!(first, second).1.ok(), Some(1), "expected the stale value");
         rt.sleep(ms(100)).await;
         assert_eq!((cache.get(&7), cache.stats().loads), (Some(2), 1));
+    });
+}
+
+async fn only_the_caller_that_loads_waits_for_a_hung_origin<R: Runtime>(rt: R) {
+    let cache = cache(&rt).await;
+    let gate = Gate::default();
+    let hung = async || {
+        gate.passed().await;
+        Ok::<_, &str>(2)
+    };
+    let waiters = async {
+        let one = cache.get_or_load(&7, async || Ok::<_, &str>(3));
+        let many = cache.get_or_load_many(&[7], async |_| Ok::<_, &str>([(7, 4)]));
+        let served = mtaio::time::timeout(&rt, LONG, async { futures::join!(one, many) }).await;
+        gate.open();
+        served.expect("the waiters should get the stale value")
+    };
+
+    let (loaded, (one, many)) = futures::join!(cache.get_or_load(&7, hung), waiters);
+    assert_eq!((loaded.ok(), one.ok(), many.ok()), (Some(2), Some(1), Some(vec![Some(1)])));
+    assert_eq!((cache.get(&7), cache.stats().stale, cache.stats().loads), (Some(2), 2, 1));
+}
+
+#[test]
+fn a_waiter_counts_from_the_start_of_the_load_and_replaces_one_that_hangs() {
+    Sim::explore(Explore::new().seeds(0..10), |rt| async move {
+        let cache = cache(&rt).await;
+        let hung = cache.get_or_load(&7, std::future::pending::<Result<u32, &str>>);
+        let get = async |after| {
+            rt.sleep(after).await;
+            let begun = rt.now();
+            (cache.get_or_load(&7, async || Ok::<_, &str>(2)).await.ok(), rt.now() - begun)
+        };
+        let waiters = async {
+            assert_eq!(get(ms(5)).await, (Some(1), ms(15)));
+            assert_eq!(get(ms(5)).await, (Some(1), Duration::ZERO));
+            // This is longer than `load_patience`.
+            assert_eq!(get(Duration::from_secs(100)).await, (Some(2), Duration::ZERO));
+        };
+        futures::future::select(std::pin::pin!(hung), std::pin::pin!(waiters)).await;
+    });
+}
+
+#[test]
+fn a_waiter_keeps_waiting_if_the_stale_value_is_removed() {
+    Sim::explore(Explore::new().seeds(0..10), |rt| async move {
+        for is_batch in [false, true] {
+            let cache = cache(&rt).await;
+            let slow = async || {
+                rt.sleep(ms(10)).await;
+                cache.invalidate(&7);
+                rt.sleep(ms(100)).await;
+                Ok::<_, &str>(2)
+            };
+            let waiter = async {
+                rt.sleep(ms(1)).await;
+                if is_batch {
+                    cache.get_or_load_many(&[7], async |_| Ok::<_, &str>([(7, 3)])).await.ok()?[0]
+                } else {
+                    cache.get_or_load(&7, async || Ok::<_, &str>(3)).await.ok()
+                }
+            };
+            let (_, waited) = futures::join!(cache.get_or_load(&7, slow), waiter);
+            assert!(matches!(waited, Some(2 | 3)), "{waited:?}");
+        }
     });
 }

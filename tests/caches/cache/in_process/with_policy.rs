@@ -11,6 +11,8 @@ use mtaio::time::Deadline;
 use mtaio::{Ambient, Runtime, RuntimeExt};
 use mtaio_test::{LONG, eventually, in_virtual_time, ms, on_every_runtime};
 
+use super::loading::Failed;
+
 type Cache = Arc<TtlCache<String, u32>>;
 
 fn cache<R: Runtime>(rt: &R) -> Cache {
@@ -58,12 +60,12 @@ async fn an_error_reaches_all_waiters_and_is_not_cached<R: Runtime>(rt: R) {
     let call = async |_: Attempt| {
         let call = calls.next();
         rt.sleep(ms(5)).await;
-        if call == 1 { Err(call) } else { Ok(call) }
+        if call == 1 { Err(Failed(call)) } else { Ok(call) }
     };
     let run = || cache.get_or_load("a", || policy.run(call));
     for result in join_all([run(), run(), run()]).await {
         assert!(
-            matches!(result, Err(LoadError::Failed(error)) if *error == PolicyError::Failed(1))
+            matches!(result, Err(LoadError::Failed(error)) if *error == PolicyError::Failed(Failed(1)))
         );
     }
     assert_eq!((run().await.ok(), calls.count()), (Some(2), 2));

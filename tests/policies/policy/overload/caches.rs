@@ -126,7 +126,7 @@ async fn get<R: Runtime>(rt: R, limiter: ConcurrencyLimiter, is_spawned: bool) -
     let cache = TtlCache::<(), ()>::new(&rt, 1).unwrap();
     let clock = rt.clone();
     let call = async move { limiter.run(async { clock.sleep(ms(10)).await }).await };
-    let load = cache.get_or_load::<_, _, _, AcquireError>(&(), || async {
+    let load = cache.get_or_load::<_, _, _, AcquireError, _>(&(), || async {
         if is_spawned { rt.spawn(call).await.unwrap() } else { call.await }
     });
     matches!(Deadline::after(&rt, ms(100)).run(&rt, load).await, Ok(Ok(())))
