@@ -38,6 +38,11 @@ pub async fn limits_are_shared<R: Runtime, N: ScriptNode + Clone>(rt: &R, one: &
     plan(&ours).acquire_many(40).await.expect("should be admitted");
     plan(&theirs).acquire().await.expect_err("the limit should be reached");
 
+    // A request that names an older plan doesn't refill the bucket.
+    let older = ours.for_key_with("user 0", per_hour, 1).expect("valid");
+    older.acquire().await.expect_err("the limit should be reached");
+    plan(&ours).acquire().await.expect_err("the bucket should still be empty");
+
     let calls = |node: &N| {
         let builder = SharedConcurrencyLimiter::builder(node, "calls", 3);
         builder.ttl(2 * PATIENCE).timeout(PATIENCE).build(rt).expect("valid settings")
