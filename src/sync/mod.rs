@@ -15,6 +15,7 @@ mod slots;
 mod waiters;
 mod wakers;
 
+pub(crate) use self::hasher::hashed_bytes;
 pub use self::hasher::{KeyedHasher, KeyedState};
 pub(crate) use self::key_queues::{KeyQueues, Place};
 pub(crate) use self::lock::{Held, Lock, lock};

@@ -3,11 +3,11 @@
 use std::borrow::Borrow;
 use std::hash::Hash;
 
-use hashbrown::HashMap;
 use mtaio_runtime::Instant;
 
 use super::in_use::InUse;
 use crate::limit::rate::bucket::Quota;
+use crate::limit::rate::key_map::{Key, KeyMap};
 use crate::limit::rate::rate::Rate;
 use crate::limit::rate::rate_limiter::RateLimiter;
 use crate::limit::settings::AdaptiveRateSettings;
@@ -16,7 +16,7 @@ use crate::sync::{KeyedState, Shrink};
 /// A method that changes rates returns their limiters. The caller must serve their waiters after unlocking.
 pub(super) struct Resources<K> {
     pub(super) settings: AdaptiveRateSettings,
-    known: HashMap<K, Resource, KeyedState>,
+    known: KeyMap<K, Resource>,
     /// `None` if each resource has its own budget.
     in_use: Option<InUse>,
     /// The multiplier of all rates, which is always 1 without a shared budget.
@@ -31,6 +31,8 @@ pub(super) struct Resource {
     rate: Rate,
     /// The multiplier of this rate alone, which is always 1 with a shared budget.
     own_part: f64,
+    /// When a reported load last lowered the rate.
+    last_cut: Option<Instant>,
     last_use: u64,
     /// The number that [`InUse`] last gave it.
     listed_as: Option<u64>,
@@ -38,11 +40,16 @@ pub(super) struct Resource {
 
 impl<K: Hash + Eq> Resources<K> {
     pub(super) fn new(settings: AdaptiveRateSettings, hasher: KeyedState, is_shared: bool) -> Self {
-        let known = HashMap::with_hasher(hasher);
+        let known = KeyMap::new(hasher);
         Self { settings, known, in_use: is_shared.then(InUse::new), shared_part: 1.0, uses: 0 }
     }
 
-    pub(super) fn get<Q: Hash + Eq + ?Sized>(&mut self, id: &Q) -> Option<RateLimiter>
+    /// Returns `id` as it is stored.
+    pub(super) fn key<'a, Q: Hash + ?Sized>(&self, id: &'a Q) -> Key<&'a Q> {
+        self.known.key(id)
+    }
+
+    pub(super) fn get<Q: Hash + Eq + ?Sized>(&mut self, id: Key<&Q>) -> Option<RateLimiter>
     where
         K: Borrow<Q>,
     {
@@ -63,7 +70,7 @@ impl<K: Hash + Eq> Resources<K> {
     where
         K: Borrow<Q>,
     {
-        self.known.get(id).map_or(self.settings.initial, |known| known.rate)
+        self.known.get(self.key(id)).map_or(self.settings.initial, |known| known.rate)
     }
 
     pub(super) fn initial_quota(&self) -> Quota {
@@ -71,28 +78,29 @@ impl<K: Hash + Eq> Resources<K> {
     }
 
     /// Adds a resource whose `limiter` has the initial quota.
-    pub(super) fn insert(&mut self, id: K, limiter: RateLimiter) {
+    pub(super) fn insert(&mut self, id: Key<K>, limiter: RateLimiter) {
         let rate = self.settings.initial;
         let quota = self.initial_quota();
         let listed_as = self.in_use.as_mut().map(|in_use| in_use.add(&limiter, rate, quota));
 
         self.uses += 1;
         let last_use = self.uses;
-        self.known.insert(id, Resource { limiter, rate, own_part: 1.0, last_use, listed_as });
+        let new = Resource { limiter, rate, own_part: 1.0, last_cut: None, last_use, listed_as };
+        self.known.insert(id, new);
     }
 
-    pub(super) fn remove<Q: Hash + Eq + ?Sized>(&mut self, id: &Q) -> Option<(K, Resource)>
+    pub(super) fn remove<Q: Hash + Eq + ?Sized>(&mut self, id: &Q) -> Option<(Key<K>, Resource)>
     where
         K: Borrow<Q>,
     {
-        let removed = self.known.remove_entry(id)?;
+        let removed = self.known.remove(self.key(id))?;
         self.known.shrink_after_peak();
         self.unlist(&removed.1);
         Some(removed)
     }
 
     /// Evicts the least recently used half of the resources, if there are too many.
-    pub(super) fn make_room(&mut self) -> Vec<(K, Resource)> {
+    pub(super) fn make_room(&mut self) -> Vec<(Key<K>, Resource)> {
         if self.known.len() < self.settings.most_resources as usize {
             return Vec::new();
         }
@@ -101,7 +109,7 @@ impl<K: Hash + Eq> Resources<K> {
         let middle = uses.len() / 2;
         let (_, &mut median, _) = uses.select_nth_unstable(middle);
 
-        let evicted: Vec<_> = self.known.extract_if(|_, known| known.last_use <= median).collect();
+        let evicted: Vec<_> = self.known.extract_if(|known| known.last_use <= median).collect();
         evicted.iter().for_each(|(_, resource)| self.unlist(resource));
         evicted
     }
@@ -118,8 +126,8 @@ impl<K: Hash + Eq> Resources<K> {
         let mut changed = Vec::new();
 
         // The resource may have been evicted since the caller added it.
-        if let Some(known) = known.get_mut(id) {
-            rate = settings.nearest(settings.rule.adjust(known.rate, settings.initial, load));
+        if let Some(known) = known.get_mut(known.key(id)) {
+            rate = known.next_rate(settings, load, now);
             known.set_rate(rate, in_use);
             if in_use.is_none() {
                 known.own_part = part;
@@ -179,6 +187,19 @@ impl<K> Resources<K> {
 }
 
 impl Resource {
+    /// Returns the rate that follows from `load`, and records it if it is a cut.
+    fn next_rate(&mut self, settings: &AdaptiveRateSettings, load: f64, now: Instant) -> Rate {
+        let hertz = settings.rule.adjust(self.rate, settings.initial, load);
+        if hertz < self.rate.to_hertz() {
+            let interval = settings.rule.min_cut_interval(self.rate);
+            if self.last_cut.is_some_and(|last| now.saturating_duration_since(last) < interval) {
+                return self.rate;
+            }
+            self.last_cut = Some(now);
+        }
+        settings.nearest(hertz)
+    }
+
     fn set_rate(&mut self, rate: Rate, in_use: &mut Option<InUse>) {
         self.rate = rate;
         if let Some((in_use, number)) = in_use.as_mut().zip(self.listed_as) {

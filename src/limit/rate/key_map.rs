@@ -1,18 +1,18 @@
 //! A map whose memory per key is bounded, however long the keys that a client sends.
 
 use std::borrow::Borrow;
-use std::hash::{Hash, Hasher};
+use std::hash::{BuildHasher, Hash};
 
 use hashbrown::HashMap;
 
-use crate::sync::KeyedState;
+use crate::sync::{KeyedState, Shrink, hashed_bytes};
 
 /// Longer keys are replaced with their hash. Addresses, numbers and most ids are shorter.
 const MAX_KEY_BYTES: usize = 64;
 
 /// A key as it is stored.
 #[derive(Clone, Copy)]
-pub(super) enum Key<K> {
+pub(in crate::limit) enum Key<K> {
     Short(K),
     /// The hash of a long key.
     Long(u64),
@@ -21,15 +21,13 @@ pub(super) enum Key<K> {
 impl<'a, Q: Hash + ?Sized> Key<&'a Q> {
     /// `hash` must have a secret seed, since long keys with the same hash share an entry.
     #[inline]
-    pub(super) fn new(key: &'a Q, hash: u64) -> Self {
-        let mut length = Length(0);
-        key.hash(&mut length);
-        if length.0 <= MAX_KEY_BYTES { Self::Short(key) } else { Self::Long(hash) }
+    pub(in crate::limit) fn new(key: &'a Q, hash: impl FnOnce() -> u64) -> Self {
+        if hashed_bytes(key) <= MAX_KEY_BYTES { Self::Short(key) } else { Self::Long(hash()) }
     }
 }
 
 impl<K> Key<K> {
-    pub(super) fn map<T>(self, convert: impl FnOnce(K) -> T) -> Key<T> {
+    pub(in crate::limit) fn map<T>(self, convert: impl FnOnce(K) -> T) -> Key<T> {
         match self {
             Self::Short(key) => Key::Short(convert(key)),
             Self::Long(hash) => Key::Long(hash),
@@ -37,58 +35,44 @@ impl<K> Key<K> {
     }
 }
 
-/// Counts the bytes that a key hashes.
-struct Length(usize);
-
-impl Hasher for Length {
-    fn finish(&self) -> u64 {
-        self.0 as u64
-    }
-
-    #[inline]
-    fn write(&mut self, bytes: &[u8]) {
-        self.0 += bytes.len();
-    }
-}
-
 /// Has a table for each kind of [`Key`], so that short keys need no room for a tag.
-pub(super) struct KeyMap<K, V> {
+pub(in crate::limit) struct KeyMap<K, V> {
     short: HashMap<K, V, KeyedState>,
     long: HashMap<u64, V, KeyedState>,
 }
 
 impl<K, V> KeyMap<K, V> {
-    pub(super) fn new(hasher: KeyedState) -> Self {
+    pub(in crate::limit) fn new(hasher: KeyedState) -> Self {
         Self { short: HashMap::with_hasher(hasher.clone()), long: HashMap::with_hasher(hasher) }
     }
 
-    pub(super) fn hasher(&self) -> &KeyedState {
+    pub(in crate::limit) fn hasher(&self) -> &KeyedState {
         self.short.hasher()
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(in crate::limit) fn len(&self) -> usize {
         self.short.len() + self.long.len()
     }
 
-    pub(super) fn capacity(&self) -> usize {
+    pub(in crate::limit) fn capacity(&self) -> usize {
         self.short.capacity() + self.long.capacity()
     }
 
     /// The size of the tables, without what keys and values own on the heap.
-    pub(super) fn bytes(&self) -> usize {
+    pub(in crate::limit) fn bytes(&self) -> usize {
         bytes(&self.short) + bytes(&self.long)
     }
 
-    pub(super) fn values(&self) -> impl Iterator<Item = &V> {
+    pub(in crate::limit) fn values(&self) -> impl Iterator<Item = &V> {
         self.short.values().chain(self.long.values())
     }
 
-    pub(super) fn values_mut(&mut self) -> impl Iterator<Item = &mut V> {
+    pub(in crate::limit) fn values_mut(&mut self) -> impl Iterator<Item = &mut V> {
         self.short.values_mut().chain(self.long.values_mut())
     }
 
     /// Returns whether `key` can be inserted without growing a table.
-    pub(super) fn has_room_for(&self, key: &Key<K>) -> bool {
+    pub(in crate::limit) fn has_room_for(&self, key: &Key<K>) -> bool {
         match key {
             Key::Short(_) => self.short.len() < self.short.capacity(),
             Key::Long(_) => self.long.len() < self.long.capacity(),
@@ -96,7 +80,7 @@ impl<K, V> KeyMap<K, V> {
     }
 
     /// Removes the entries for which `is_done` returns true, as the iterator reaches them.
-    pub(super) fn extract_if(
+    pub(in crate::limit) fn extract_if(
         &mut self,
         is_done: impl Fn(&V) -> bool + Copy,
     ) -> impl Iterator<Item = (Key<K>, V)> {
@@ -108,8 +92,24 @@ impl<K, V> KeyMap<K, V> {
 }
 
 impl<K: Hash + Eq, V> KeyMap<K, V> {
+    /// Returns `key` as it is stored, for a caller that doesn't have its hash.
+    pub(in crate::limit) fn key<'a, Q: Hash + ?Sized>(&self, key: &'a Q) -> Key<&'a Q> {
+        Key::new(key, || self.hasher().hash_one(key))
+    }
+
+    pub(in crate::limit) fn get<Q>(&self, key: Key<&Q>) -> Option<&V>
+    where
+        K: Borrow<Q>,
+        Q: Hash + Eq + ?Sized,
+    {
+        match key {
+            Key::Short(key) => self.short.get(key),
+            Key::Long(hash) => self.long.get(&hash),
+        }
+    }
+
     #[inline]
-    pub(super) fn get_mut<Q>(&mut self, key: Key<&Q>) -> Option<&mut V>
+    pub(in crate::limit) fn get_mut<Q>(&mut self, key: Key<&Q>) -> Option<&mut V>
     where
         K: Borrow<Q>,
         Q: Hash + Eq + ?Sized,
@@ -120,7 +120,7 @@ impl<K: Hash + Eq, V> KeyMap<K, V> {
         }
     }
 
-    pub(super) fn remove<Q>(&mut self, key: Key<&Q>) -> Option<(Key<K>, V)>
+    pub(in crate::limit) fn remove<Q>(&mut self, key: Key<&Q>) -> Option<(Key<K>, V)>
     where
         K: Borrow<Q>,
         Q: Hash + Eq + ?Sized,
@@ -132,7 +132,7 @@ impl<K: Hash + Eq, V> KeyMap<K, V> {
     }
 
     /// Adds a key that isn't in the map.
-    pub(super) fn insert(&mut self, key: Key<K>, value: V) {
+    pub(in crate::limit) fn insert(&mut self, key: Key<K>, value: V) {
         match key {
             Key::Short(key) => self.short.insert(key, value),
             Key::Long(hash) => self.long.insert(hash, value),
@@ -140,7 +140,7 @@ impl<K: Hash + Eq, V> KeyMap<K, V> {
     }
 
     /// Makes room for `additional` keys in the table of `key`, and in the other one if it is in use.
-    pub(super) fn reserve(&mut self, key: &Key<K>, additional: usize) {
+    pub(in crate::limit) fn reserve(&mut self, key: &Key<K>, additional: usize) {
         let is_long = matches!(key, Key::Long(_));
         if !is_long || !self.short.is_empty() {
             self.short.reserve(additional);
@@ -151,9 +151,16 @@ impl<K: Hash + Eq, V> KeyMap<K, V> {
     }
 
     /// Keeps room for twice the present keys.
-    pub(super) fn shrink(&mut self) {
+    pub(in crate::limit) fn shrink(&mut self) {
         self.short.shrink_to(2 * self.short.len());
         self.long.shrink_to(2 * self.long.len());
+    }
+}
+
+impl<K: Hash + Eq, V> Shrink for KeyMap<K, V> {
+    fn shrink_after_peak(&mut self) {
+        self.short.shrink_after_peak();
+        self.long.shrink_after_peak();
     }
 }
 

@@ -1,7 +1,7 @@
 //! Rate limiters on a token bucket: one for all calls, or one for each key.
 
 pub(super) mod bucket;
-mod key_map;
+pub(super) mod key_map;
 pub(super) mod keyed;
 #[expect(clippy::module_inception, reason = "the type that the module is about")]
 pub(super) mod rate;

@@ -9,7 +9,9 @@ use mtaio::limit::{AdaptiveRateLimiter, AdaptiveRateSettings, Rate, RateRule};
 use mtaio::time::{Deadline, timeout};
 use mtaio::{Retryable, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
-use mtaio_test::{Rng, WORKER, done_or_dropped, first_seeds, on_every_runtime, survives, watched};
+use mtaio_test::{
+    Rng, WORKER, done_or_dropped, first_seeds, in_virtual_time, on_every_runtime, survives, watched,
+};
 
 use crate::limit::rate::{at, ms, per_second};
 
@@ -39,6 +41,88 @@ fn by_default_a_rate_that_was_cut_grows_back_at_a_moderate_load() {
 
         // A rate above the initial one stays.
         assert_eq!([0.4, 0.6].map(|load| hertz(&limiter, "database", load)), [120.0; 2]);
+    });
+}
+
+/// Each response reports the load, which is 0.95 for one second. Calls take 500 ms.
+async fn a_short_overload_that_every_response_reports_is_soon_over<R: Runtime>(rt: R) {
+    let limiter = Adaptive::new(&rt).initial(per_second(100)).expect("valid settings");
+    let overload = rt.now() + ms(1_000)..rt.now() + ms(2_000);
+
+    while rt.now() < overload.end || limiter.rate("api").to_hertz() < 50.0 {
+        limiter.acquire("api").await.expect("should be admitted");
+        let call = {
+            let (rt, limiter, overload) = (rt.clone(), limiter.clone(), overload.clone());
+            async move {
+                rt.sleep(ms(500)).await;
+                let load = if overload.contains(&rt.now()) { 0.95 } else { 0.3 };
+                limiter.adjust_rate("api", load).expect("valid load");
+            }
+        };
+        rt.spawn(call).detach();
+    }
+
+    let took = rt.now() - overload.end;
+    assert!(took < ms(10_000), "the rate took {took:?} to reach 50 per second");
+    // Lets the last calls end.
+    rt.sleep(ms(1_000)).await;
+}
+
+in_virtual_time!(seeds = 10; a_short_overload_that_every_response_reports_is_soon_over);
+
+#[test]
+fn by_default_cuts_are_one_period_apart_or_one_second() {
+    let per_minute = Rate::per_minute(1).unwrap();
+    // At 80 per second, a period has 12.5 ms.
+    for (initial, too_early) in [(per_second(100), ms(12)), (per_minute, ms(999))] {
+        Sim::run(0, |rt| async move {
+            let limiter = Adaptive::new(&rt).initial(initial).unwrap();
+            let cut = limiter.adjust_rate("database", 0.95).unwrap();
+            assert!(cut.to_hertz() < initial.to_hertz());
+            assert_eq!(limiter.adjust_rate("mail", 0.95).unwrap(), cut, "each has its own cuts");
+
+            rt.sleep(too_early).await;
+            limiter.adjust_rate("database", 0.78).unwrap();
+            assert_eq!(limiter.adjust_rate("database", 0.95).unwrap(), cut);
+            let halved = limiter.resource("database").rate().to_hertz();
+            assert!(halved < 0.51 * cut.to_hertz(), "the load should still halve the rate");
+
+            rt.sleep(ms(1)).await;
+            let second = limiter.adjust_rate("database", 0.95).unwrap();
+            assert!(second.to_hertz() < cut.to_hertz(), "an ignored cut should delay no other");
+
+            rt.sleep(ms(3_600_000)).await;
+            assert_eq!(limiter.rate("database"), second, "time alone should change nothing");
+        });
+    }
+}
+
+#[test]
+fn other_rules_apply_every_cut() {
+    Sim::run(0, |rt| async move {
+        for (rule, expected) in [(RateRule::Steps, 64.0), (RateRule::aimd(per_second(1)), 25.0)] {
+            let limiter = Adaptive::new(&rt).initial(per_second(100)).unwrap().rule(rule).unwrap();
+            hertz(&limiter, "database", 0.95);
+            assert_eq!(hertz(&limiter, "database", 0.95), expected, "{rule:?}");
+        }
+    });
+}
+
+#[test]
+fn long_ids_have_their_own_rates() {
+    Sim::run(0, |rt| async move {
+        let limiter = adaptive(&rt).max_resources(10).unwrap();
+        let id = |number: u32| format!("{}{number}", "x".repeat(1_000));
+        hertz(&limiter, &id(0), 0.95);
+        limiter.try_acquire(&id(1)).unwrap();
+        assert!(limiter.try_acquire(&id(1)).is_err());
+        assert_eq!([0, 1].map(|number| limiter.rate(&id(number))), [80, 100].map(per_second));
+
+        assert!(limiter.remove(&id(0)) && !limiter.remove(&id(0)));
+        for number in 2..100 {
+            limiter.try_acquire(&id(number)).unwrap();
+            assert!(limiter.stats().resources <= 10);
+        }
     });
 }
 
