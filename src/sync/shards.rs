@@ -1,4 +1,5 @@
 use std::hash::{BuildHasher, Hash};
+use std::slice;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
@@ -41,7 +42,7 @@ impl<T> Shards<T> {
         lock(&self.tables[(hash >> 32) as usize % self.tables.len()])
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Mutex<T>> {
+    pub(crate) fn iter(&self) -> slice::Iter<'_, Mutex<T>> {
         self.tables.iter()
     }
 

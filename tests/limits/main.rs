@@ -2,3 +2,5 @@
 
 mod keyed;
 mod limit;
+#[cfg(target_os = "linux")]
+mod long_keys;

@@ -1,7 +1,7 @@
-//! A key's memory doesn't depend on its length, which a client controls.
+//! The length and the number of keys, which a client controls.
 
 use std::convert::Infallible;
-use std::future::ready;
+use std::future::{pending, ready};
 
 use allocation_counter::measure;
 use futures::FutureExt;
@@ -86,5 +86,22 @@ fn a_client_gives_each_long_host_a_policy_without_storing_its_name() {
 
         let extra = bytes_per_host(long) - bytes_per_host(|number| number.to_string());
         assert!((0..1_000).contains(&extra), "{extra} more bytes per host");
+    });
+}
+
+#[test]
+fn a_client_serves_further_hosts_while_all_of_its_policies_are_in_use() {
+    Sim::run(0, async |rt| {
+        let server =
+            service_fn(|_: Request<String>| pending::<Result<Response<String>, Infallible>>());
+        let client = ClientLayer::new(&rt).unwrap().wrap(server);
+
+        let mut in_flight = Vec::new();
+        for number in 0..=10_000 {
+            let request = Request::get(format!("http://{number}.test/"));
+            let mut sent = Box::pin(client.send(request.body(String::new()).unwrap()));
+            assert!(sent.as_mut().now_or_never().is_none(), "request {number} should be sent");
+            in_flight.push(sent);
+        }
     });
 }

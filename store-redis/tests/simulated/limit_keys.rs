@@ -1,8 +1,11 @@
 //! The keys of a shared rate limiter, their plans, and incoming requests during an outage.
 
+use mtaio::keyed::PerKey;
 use mtaio::limit::{AcquireError, Rate};
 use mtaio::{Runtime, RuntimeExt};
-use mtaio_redis::limit::{Fallback, SharedRateLimiter, SharedRateLimiterBuilder};
+use mtaio_redis::limit::{
+    Fallback, SharedConcurrencyLimiter, SharedRateLimiter, SharedRateLimiterBuilder,
+};
 use mtaio_sim::Sim;
 use mtaio_test::ms;
 
@@ -61,6 +64,28 @@ fn taken_tokens_count_under_a_new_plan() {
         let error = plan(10).unwrap().acquire_many(11).await.unwrap_err();
         assert!(matches!(error, AcquireError::Weight(_)), "{error}");
     });
+}
+
+/// One request in 50 names the key's old plan, as with a lagging replica.
+#[test]
+fn a_plan_that_flaps_does_not_refill_the_bucket() {
+    for is_outage in [false, true] {
+        explore_seeds(2, async |rt| {
+            let client = Client::new(&rt);
+            if is_outage {
+                client.set(Condition::Gone);
+            }
+            let tenants = builder(&client).build(&rt).unwrap().without_waiting();
+
+            let mut admitted = 0;
+            for request in 1..=1_000 {
+                let burst = if request % 50 == 0 { 1 } else { 100 };
+                let limiter = tenants.for_key_with("ada", Rate::per_day(1).unwrap(), burst);
+                admitted += u32::from(limiter.unwrap().acquire().await.is_ok());
+            }
+            assert_eq!(admitted, 100, "outage: {is_outage}");
+        });
+    }
 }
 
 #[test]
@@ -137,5 +162,20 @@ fn keys_beyond_the_limit_share_a_bucket_only_in_an_outage() {
 
         client.set(Condition::Gone);
         assert_eq!([burst("eve").await, burst("joe").await, burst("7").await], [true, false, true]);
+    });
+}
+
+#[test]
+fn keys_beyond_the_limit_of_a_per_key_share_a_limiter() {
+    Sim::run(0, async |rt| {
+        let client = Client::new(&rt);
+        let limiters = PerKey::<u32, _>::builder(&rt).max_keys(1).build(move |rt, _| {
+            let permits = SharedConcurrencyLimiter::builder(&client, "permits", 1).build(rt)?;
+            Ok((builder(&client).build(rt)?, permits))
+        });
+        let limiters = limiters.unwrap();
+
+        limiters.get(&1).unwrap();
+        assert_eq!(limiters.get(&2).unwrap().key(), None);
     });
 }

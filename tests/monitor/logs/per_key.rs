@@ -44,3 +44,20 @@ fn keys_beyond_the_limit_share_a_component_without_a_warning() {
     });
     assert_eq!(lines, [""; 0]);
 }
+
+#[test]
+fn early_evictions_and_a_full_table_are_each_logged_once_a_minute() {
+    let (lines, _) = logged(async |rt: Sim| {
+        let builder = PerKey::<String, _>::builder(&rt).max_keys(1);
+        let drafts = builder.build_with(|(): &()| false, |_, _| Ok(())).unwrap();
+        for tenant in 0..10 {
+            let _held = drafts.get(&format!("{CANARY}{tenant}")).unwrap();
+            drafts.get(CANARY).unwrap_err();
+        }
+    });
+
+    let [failed, evicted] = lines.as_slice() else { panic!("{lines:?}") };
+    assert!(failed.starts_with("WARN") && failed.contains("invalid `max_keys`: 1"), "{failed}");
+    assert!(evicted.starts_with("WARN") && evicted.contains("max_keys=1"), "{evicted}");
+    assert!(!lines.concat().contains(CANARY), "the keys should not be logged");
+}

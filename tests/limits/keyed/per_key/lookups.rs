@@ -3,7 +3,7 @@
 #![allow(clippy::expect_used, clippy::unwrap_used, unreachable_pub, reason = "these are tests")]
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use allocation_counter::measure;
@@ -14,7 +14,7 @@ use mtaio::{ConfigError, DynRuntime, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::{LONG, in_virtual_time, ms, on_every_runtime};
 
-/// Components numbered in creation order. The shared one is number 0.
+/// Components numbered in creation order. The one without a key is number 0.
 fn numbered<R: Runtime>(rt: &R, max_keys: usize) -> PerKey<String, usize> {
     let made = AtomicUsize::new(0);
     PerKey::builder(rt)
@@ -59,21 +59,20 @@ async fn idle_keys_are_evicted_unless_they_are_in_use<R: Runtime>(rt: R) {
     assert_eq!(sweep(&rt, &parts).await, 1);
 }
 
-async fn keys_beyond_the_limit_share_a_component<R: Runtime>(rt: R) {
-    let parts = numbered(&rt, 2);
-    assert_eq!(
-        [
-            *parts.get("a").unwrap(),
-            *parts.get("b").unwrap(),
-            *parts.get("c").unwrap(),
-            *parts.get("d").unwrap()
-        ],
-        [1, 2, 0, 0]
-    );
+async fn keys_beyond_the_limit_share_a_limiter<R: Runtime>(rt: R) {
+    let made = AtomicU32::new(1);
+    let parts = PerKey::<String, _>::builder(&rt)
+        .max_keys(2)
+        .idle_after(ms(100))
+        .build(move |rt, _| ConcurrencyLimiter::new(rt, made.fetch_add(1, Ordering::Relaxed)))
+        .unwrap();
+    let number = |key| parts.get(key).unwrap().limit() - 1;
+
+    assert_eq!(["a", "b", "c", "d"].map(number), [1, 2, 0, 0]);
     assert_eq!((parts.get("c").unwrap().key(), parts.len()), (None, 2));
-    assert_eq!(*parts.get("a").unwrap(), 1, "existing keys should keep their component");
+    assert_eq!(number("a"), 1, "existing keys should keep their component");
     sweep(&rt, &parts).await;
-    assert_ne!(*parts.get("c").unwrap(), 0, "idle keys should be evicted");
+    assert_ne!(number("c"), 0, "idle keys should be evicted");
 }
 
 async fn tasks_share_the_component_of_a_key<R: Runtime>(rt: R) {
@@ -142,7 +141,7 @@ in_virtual_time!(
     seeds = 10;
     a_key_keeps_its_component,
     idle_keys_are_evicted_unless_they_are_in_use,
-    keys_beyond_the_limit_share_a_component,
+    keys_beyond_the_limit_share_a_limiter,
     components_in_use_are_not_evicted,
 );
 

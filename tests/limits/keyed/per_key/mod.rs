@@ -1,6 +1,7 @@
 //! `PerKey`.
 
 mod clones;
+mod full;
 mod lookups;
 mod quotas;
 mod reload;
