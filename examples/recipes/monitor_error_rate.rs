@@ -1,16 +1,15 @@
-// Four alert rules that suit an HTTP service. The first three read the requests that a
+// Five alert rules that suit an HTTP service. The first four read the requests that a
 // `MetricsLayer` counts. Without one, the monitor raises an `unknown_metric` warning.
 //
-// `errors` fires when over 5% of the last minute's requests have failed, for two minutes. `dropped`
-// does the same for over 20% of dropped requests, whose client disconnected or whose handler
-// panicked. `low_traffic` catches an outage in which those two resolve for lack of requests.
+// `errors` fires when over 5% of the last minute's requests have failed, for two minutes. `broken`
+// does the same for responses whose body breaks after a successful head, and `dropped` for over 20%
+// of requests whose client disconnected. `low_traffic` catches an outage in which those three
+// resolve for lack of requests.
 // `runtime_blocked` fires when a task blocks the runtime.
 //
 // With `MetricsLayer::opentelemetry`, use `http_server_request_duration_seconds_count` and
-// `matching("error_type", "5xx|_OTHER")`, or `"cancelled"` for dropped requests.
-//
-// To count a panic as an error, turn it into a 500 inside the `MetricsLayer`, as tower-http's
-// `CatchPanicLayer` does.
+// `matching("error_type", "5xx|_OTHER")`, or `"cancelled"` for dropped requests. Its broken bodies
+// are in `http_server_broken_responses_total`.
 
 use std::time::Duration;
 
@@ -25,8 +24,8 @@ async fn main() -> anyhow::Result<()> {
 
     let minute = Duration::from_secs(60);
     let requests = || Signal::increase("http_server_requests_total", minute);
-    let share = |name: &str, statuses: &str, bound: f64| {
-        let failures = requests().matching("status", statuses);
+    let with_status = |statuses: &str| requests().matching("status", statuses);
+    let share = |name: &str, failures: Signal, bound: f64| {
         // Call `sum` on both sides of `over`. Otherwise, each status is divided by itself.
         Rule::above(name, failures.sum().over(requests().sum()), bound)
             // Silent below this many a minute, so lower it for a small service.
@@ -35,10 +34,12 @@ async fn main() -> anyhow::Result<()> {
             .keep_for(minute)
             .severity(Severity::Critical)
     };
-    let errors = share("errors", "5xx|error", 0.05).recovery_threshold(0.02);
+    let errors = share("errors", with_status("5xx|error"), 0.05).recovery_threshold(0.02);
+    let broken_bodies = Signal::increase("http_server_broken_bodies_total", minute);
+    let broken = share("broken", broken_bodies, 0.05).recovery_threshold(0.02);
     // Clients that hedge or cancel their calls cause dropped requests even if nothing is wrong.
     // Keep these thresholds above your normal share, and alert on latency to catch rarer hangs.
-    let dropped = share("dropped", "dropped", 0.2).recovery_threshold(0.15);
+    let dropped = share("dropped", with_status("dropped"), 0.2).recovery_threshold(0.15);
     // A series with labels can't fire a rule before its first event. So this misses an instance
     // that never gets a request, and a rule on the success rate would miss one that never succeeds.
     let low_traffic = Rule::below("low_traffic", requests().sum(), 100.0);
@@ -47,6 +48,7 @@ async fn main() -> anyhow::Result<()> {
     let monitor = Monitor::builder(&rt)
         .registry(&registry)
         .rule(errors.message("a high share of requests fails"))
+        .rule(broken.message("a high share of response bodies breaks"))
         .rule(dropped.message("a high share of clients gives up"))
         .rule(low_traffic.message("few requests a minute arrive"))
         .rule(lag.message("tasks wait for the runtime, in seconds"))

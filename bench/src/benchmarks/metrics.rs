@@ -46,7 +46,7 @@ fn server_layer(host: &TokioHost) -> Outcome<Benchmark> {
 
 fn requests(host: &TokioHost, layer: MetricsLayer) -> Side {
     host.side(move |count| {
-        let respond = |_: Request<()>| ready(Ok::<_, Infallible>(Response::new(())));
+        let respond = |_: Request<()>| ready(Ok::<_, Infallible>(Response::new(String::new())));
         let mut service = layer.layer(service_fn(respond));
         async move {
             for _ in 0..count {

@@ -16,19 +16,19 @@ use tower::{Layer, ServiceExt, service_fn};
 use crate::bodies::{respond, to};
 use crate::common::{Body, seconds};
 
-fn covering(rt: &Sim, registry: &Registry) -> MetricsLayer<true> {
+fn covering(rt: &Sim, registry: &Registry) -> MetricsLayer {
     MetricsLayer::new(rt, registry, |_| "/chat").unwrap().cover_bodies(registry).unwrap()
 }
 
 /// The sum of the metric's series whose labels contain `label`.
-fn value(registry: &Registry, metric: &str, label: &str) -> f64 {
+pub fn value(registry: &Registry, metric: &str, label: &str) -> f64 {
     let text = registry.render();
     let series = text.lines().filter_map(|line| line.strip_prefix(metric));
     let series = series.filter(|rest| rest.starts_with(['{', ' ']) && rest.contains(label));
     series.map(|rest| rest.rsplit(' ').next().unwrap().parse::<f64>().unwrap()).sum()
 }
 
-fn requests(registry: &Registry, status: &str) -> f64 {
+pub fn requests(registry: &Registry, status: &str) -> f64 {
     value(registry, "http_server_requests_total", status)
 }
 
@@ -83,7 +83,7 @@ fn latency_and_requests_in_flight_end_at_the_head_and_the_body_has_its_own() {
         rt.sleep(seconds(60)).await;
         assert_eq!((in_flight(&registry), requests(&registry, "")), ([0.0, 1.0], 0.0));
 
-        assert!(body.collect().await.unwrap_err().is::<io::Error>());
+        assert_eq!(body.collect().await.unwrap_err().kind(), io::ErrorKind::ConnectionReset);
         let sums = ["http_server_request_seconds_sum", "http_server_body_seconds_sum"];
         assert_eq!(sums.map(|metric| value(&registry, metric, "/chat")), [1.0, 60.0]);
     });

@@ -5,6 +5,7 @@
 mod bodies;
 mod body_metrics;
 mod breakers;
+mod broken_responses;
 mod client;
 mod common;
 mod connections;

@@ -10,6 +10,7 @@ use std::time::Duration;
 use crate::common::{ms, survives};
 use http::request::Parts;
 use http::{HeaderMap, Request, Response, StatusCode};
+use http_body_util::BodyExt;
 use mtaio::RuntimeExt;
 use mtaio::limit::{AcquireError, ConcurrencyLimiter, KeyedRateLimiter, Rate};
 use mtaio::monitor::Registry;
@@ -266,7 +267,12 @@ fn each_request_is_counted_once_and_gives_its_permits_back() {
         });
         let ask = |request| {
             let response = service.clone().oneshot(request);
-            async { response.await.map(|response| head(&response) + response.body()) }
+            async {
+                let response = response.await?;
+                let head = head(&response);
+                let body = response.into_body().collect().await.unwrap().to_bytes();
+                io::Result::Ok(head + str::from_utf8(&body).unwrap())
+            }
         };
         let worker = rt.spawn_named("worker", ask(get("/", "ada")));
         rt.sleep(ms(50)).await;
@@ -308,12 +314,13 @@ fn metrics_can_use_opentelemetry_names() {
                 pause.await;
                 match request.uri().path() {
                     "/fails" => Err(io::Error::other("broken")),
-                    "/500" => Ok(Rejection::new(StatusCode::BAD_GATEWAY).into_response::<()>()),
+                    "/500" => Ok(Rejection::new(StatusCode::BAD_GATEWAY).into_response::<String>()),
                     // A gRPC call that failed with INTERNAL.
-                    "/grpc" => {
-                        Ok(Response::builder().header("grpc-status", "13").body(()).unwrap())
-                    }
-                    _ => Ok(Response::new(())),
+                    "/grpc" => Ok(Response::builder()
+                        .header("grpc-status", "13")
+                        .body(String::new())
+                        .unwrap()),
+                    _ => Ok(Response::new(String::new())),
                 }
             }
         }));
@@ -366,7 +373,7 @@ fn clients_cannot_create_series() {
     Sim::run(0, |rt| async move {
         let registry = Registry::with_max_series(5).unwrap();
         let layer = MetricsLayer::new(&rt, &registry, |request| request.uri.path()).unwrap();
-        let service = layer.layer(service_fn(async |_| Ok::<_, Infallible>(Response::new(()))));
+        let service = layer.layer(service_fn(async |_| Response::builder().body(String::new())));
         for path in 0..50 {
             service.clone().oneshot(get(&format!("/{path}"), "ada")).await.unwrap();
         }

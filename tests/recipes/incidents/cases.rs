@@ -79,7 +79,7 @@ pub(super) static INCIDENTS: [Incident; 56] = [
     ("server 500", |it| http::server(it, Own, 500), Some("RequestsFail"), Shows),
     ("server hangs", |it| http::server(it, Own, HANG), Some("RequestsAreNotServed"), Shows),
     ("server 429 for all", |it| http::server(it, Own, 429), Some("RequestsAreLimited"), Shows),
-    ("a stream that breaks late", super::streams::breaks_late, Some("RequestsFail"), Shows),
+    ("a stream that breaks late", |it| super::streams::breaks_late(it, Own), Some("RequestsFail"), Shows),
     ("client 503", |it| http::client(it, 503), Some("HostFails"), Shows),
     ("client 401", |it| http::client(it, 401), Some("ClientCallsFail"), Shows),
     ("client hangs callers leave", |it| http::client(it, HANG), Some("ClientCallsFail"), Shows),
@@ -91,10 +91,12 @@ pub(super) static INCIDENTS: [Incident; 56] = [
 
 /// Some of those incidents with other metric names, little traffic, several instances or restarts.
 #[rustfmt::skip]
-pub(super) static VARIANTS: [Incident; 10] = [
+pub(super) static VARIANTS: [Incident; 12] = [
     ("opentelemetry 500", |it| http::server(it, OpenTelemetry, 500), Some("RequestsFail"), Shows),
     ("opentelemetry hangs", |it| http::server(it, OpenTelemetry, HANG), Some("RequestsAreNotServed"), Shows),
     ("opentelemetry 429 for all", |it| http::server(it, OpenTelemetry, 429), Some("RequestsAreLimited"), Shows),
+    ("opentelemetry stream breaks late", |it| super::streams::breaks_late(it, OpenTelemetry), Some("RequestsFail"), Shows),
+    ("covered stream breaks late", super::streams::covered_body_breaks_late, Some("RequestsFail"), Shows),
     ("quiet server 500", http::quiet_server_fails, Some("RequestsFail"), Shows),
     ("one instance of six 500", http::one_instance_of_six_fails, Some("InstanceFails"), Shows),
     ("server 500 and restarts", http::server_fails_and_restarts, Some("RequestsFail"), Misses),

@@ -43,10 +43,10 @@ fn request((host, status): (&str, u16)) -> Request<String> {
     Request::get(format!("http://{host}/{status}")).body(String::new()).unwrap()
 }
 
-async fn respond(request: Request<String>) -> io::Result<Response<()>> {
+async fn respond(request: Request<String>) -> io::Result<Response<String>> {
     match request.uri().path()[1..].parse().unwrap() {
         HANG => pending().await,
-        status => Ok(Response::builder().status::<u16>(status).body(()).unwrap()),
+        status => Ok(Response::builder().status::<u16>(status).body(String::new()).unwrap()),
     }
 }
 
@@ -54,14 +54,18 @@ fn route(request: &Parts) -> &str {
     if request.uri.host() == Some(NO_ROUTE) { "" } else { "/orders" }
 }
 
+pub(super) fn metrics(service: &Service, naming: Naming) -> Result<MetricsLayer> {
+    Ok(match naming {
+        Naming::Own => MetricsLayer::new(&service.rt, &service.registry, route)?,
+        Naming::OpenTelemetry => {
+            MetricsLayer::opentelemetry(&service.rt, &service.registry, route)?
+        }
+    })
+}
+
 pub(super) fn serve(service: &Service, naming: Naming, period: Duration, plan: Plan) -> Result<()> {
     let rt = service.rt.clone();
-    let layer = match naming {
-        Naming::Own => MetricsLayer::new(&rt, &service.registry, route)?,
-        Naming::OpenTelemetry => MetricsLayer::opentelemetry(&rt, &service.registry, route)?,
-    };
-
-    let server = layer.layer(service_fn(respond));
+    let server = metrics(service, naming)?.layer(service_fn(respond));
     service.every(period, move |number| {
         let response = plan(number).map(|planned| server.clone().oneshot(request(planned)));
         let rt = rt.clone();

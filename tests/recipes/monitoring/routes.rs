@@ -37,10 +37,10 @@ fn start(rules: impl IntoIterator<Item = Rule>) -> Monitor {
     monitor(&registry, rules)
 }
 
-async fn handle(request: Request<Reply>) -> io::Result<Response<()>> {
+async fn handle(request: Request<Reply>) -> io::Result<Response<String>> {
     let (status, latency) = *request.body();
     sleep(latency).await;
-    Ok(Response::builder().status(status).body(()).unwrap())
+    Ok(Response::builder().status(status).body(String::new()).unwrap())
 }
 
 /// Every 3 s, sends one request to `/pay`, whose `replies` repeat, and 15 to `/home`. Returns the

@@ -3,7 +3,7 @@
 //! Counters can't tell a hang from a long wait that is by design, so anything that a healthy
 //! program can show is only an `Info`, and its text claims no more than the metrics prove.
 
-use super::sum::Sum;
+use super::sum::{BROKEN_BODIES, OPENTELEMETRY_BROKEN_BODIES, Sum};
 use crate::monitor::alerts::alert::Severity::{self, Critical, Info, Warning};
 
 pub(super) struct Check {
@@ -43,15 +43,15 @@ impl Test {
     }
 }
 
-const REQUESTS: Sum = Sum::of(&["http_server_requests_total"]);
-const OPENTELEMETRY_REQUESTS: Sum = Sum::of(&["http_server_request_duration_seconds"]);
+const REQUESTS: &str = "http_server_requests_total";
+const OPENTELEMETRY_REQUESTS: &str = "http_server_request_duration_seconds";
 const RESPONSES: Sum = Sum::of(&["mtaio_client_responses_total"]);
 
 pub(super) const CHECKS: &[Check] = &[
-    route_fails(REQUESTS),
-    route_fails(OPENTELEMETRY_REQUESTS),
-    route_is_not_served(REQUESTS),
-    route_is_not_served(OPENTELEMETRY_REQUESTS),
+    route_fails(&[REQUESTS, BROKEN_BODIES]),
+    route_fails(&[OPENTELEMETRY_REQUESTS, OPENTELEMETRY_BROKEN_BODIES]),
+    route_is_not_served(Sum::of(&[REQUESTS])),
+    route_is_not_served(Sum::of(&[OPENTELEMETRY_REQUESTS])),
     Check {
         severity: Warning,
         text: "has requests that fail, are rejected or are abandoned",
@@ -143,12 +143,14 @@ const fn fails(failures: Sum, total: Sum, above: f64) -> Test {
     Test::Fails { failures, total, backlog: Sum::ZERO, above }
 }
 
-const fn route_fails(requests: Sum) -> Check {
-    let failures = requests.only(|status| status.starts_with('5') || status == "error");
+/// `metrics` counts the requests, and those of them whose body has broken.
+const fn route_fails(metrics: &'static [&'static str; 2]) -> Check {
+    let [requests @ .., _broken_bodies] = metrics;
+    let failures = Sum::of(metrics).only(|status| status.starts_with('5') || status == "error");
     Check {
         severity: Critical,
         text: "keeps failing requests",
-        test: fails(failures, requests, 0.05),
+        test: fails(failures, Sum::of(requests), 0.05),
     }
 }
 

@@ -15,6 +15,10 @@ const CALL_LABELS: [&str; 7] = [
     "url_scheme",
 ];
 
+/// These count the requests that have failed after their head, and have no label for the outcome.
+pub(super) const BROKEN_BODIES: &str = "http_server_broken_bodies_total";
+pub(super) const OPENTELEMETRY_BROKEN_BODIES: &str = "http_server_broken_responses_total";
+
 /// The total of some metrics, or of their series with certain [outcomes](outcome).
 #[derive(Clone, Copy)]
 pub(super) struct Sum {
@@ -42,7 +46,7 @@ impl Component<'_> {
     pub(super) fn sum(&self, sum: Sum) -> f64 {
         let series = self.0.iter().filter(|(metric, sample)| {
             sum.metrics.contains(metric)
-                && sum.select.is_none_or(|select| select(outcome(&sample.labels)))
+                && sum.select.is_none_or(|select| select(outcome(metric, &sample.labels)))
         });
         series.fold(0.0, |total, (_, sample)| total + sample.value.as_f64())
     }
@@ -84,7 +88,11 @@ fn component(labels: &Labels) -> Labels {
 }
 
 /// How the calls of a series ended. OpenTelemetry's labels are translated into our `status`.
-fn outcome(labels: &Labels) -> &str {
+fn outcome<'a>(metric: &str, labels: &'a Labels) -> &'a str {
+    if [BROKEN_BODIES, OPENTELEMETRY_BROKEN_BODIES].contains(&metric) {
+        return "error";
+    }
+
     match labels.get("error_type") {
         Some("cancelled") => "dropped",
         Some("_OTHER") => "error",
