@@ -154,6 +154,8 @@ pub enum PublishError<T> {
     Full(T),
     /// The [limit](super::Topics::retaining) of retained values is reached.
     Retained(T),
+    /// The topic is too long to be retained: it has more than 1,024 bytes.
+    TopicTooLong(T),
 }
 
 impl<T> fmt::Display for PublishError<T> {
@@ -163,6 +165,9 @@ impl<T> fmt::Display for PublishError<T> {
             Self::Full(_) => f.write_str("a subscriber's buffer is full"),
             Self::Retained(_) => {
                 f.write_str("too many retained values: raise the limit of `Topics::retaining`")
+            }
+            Self::TopicTooLong(_) => {
+                f.write_str("the topic is too long to be retained, expected at most 1,024 bytes")
             }
         }
     }
@@ -179,7 +184,10 @@ impl<T> PublishError<T> {
     /// Returns the value that was not published.
     pub fn into_inner(self) -> T {
         match self {
-            Self::Closed(value) | Self::Full(value) | Self::Retained(value) => value,
+            Self::Closed(value)
+            | Self::Full(value)
+            | Self::Retained(value)
+            | Self::TopicTooLong(value) => value,
         }
     }
 }
@@ -198,6 +206,7 @@ impl<T> fmt::Debug for PublishError<T> {
             Self::Closed(_) => "Closed(..)",
             Self::Full(_) => "Full(..)",
             Self::Retained(_) => "Retained(..)",
+            Self::TopicTooLong(_) => "TopicTooLong(..)",
         })
     }
 }

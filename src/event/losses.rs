@@ -2,6 +2,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::counts::Counts;
 use super::event::AnyEvent;
+use crate::causes::MAX_NAME_BYTES;
 use crate::log;
 
 /// Counts and logs the events that an emitter's buffers and cancelled emits lose.
@@ -21,7 +22,7 @@ impl Losses {
     #[cold]
     pub(super) fn on_overflow(&self, event: &AnyEvent) {
         self.overflowed.fetch_add(1, Ordering::Relaxed);
-        if let Some(count) = self.overflows.add(event.name()) {
+        if let Some(count) = self.overflows.add(key(event)) {
             log::events_overflowed(event.name(), count);
         }
     }
@@ -29,7 +30,7 @@ impl Losses {
     /// Records that a subscriber was dropped with `unread` events.
     #[cold]
     pub(super) fn on_unread(&self, oldest: &AnyEvent, unread: usize) {
-        if let Some(count) = self.abandoned.add(oldest.name()) {
+        if let Some(count) = self.abandoned.add(key(oldest)) {
             log::events_unread(oldest.name(), unread, count);
         }
     }
@@ -37,7 +38,7 @@ impl Losses {
     /// Records that an emit was dropped before all of its handlers had finished.
     #[cold]
     pub(super) fn on_cancel(&self, event: &AnyEvent) {
-        if let Some(count) = self.cancelled.add(event.name()) {
+        if let Some(count) = self.cancelled.add(key(event)) {
             log::emit_cancelled(event.name(), count);
         }
     }
@@ -45,4 +46,10 @@ impl Losses {
     pub(super) fn overflowed(&self) -> u64 {
         self.overflowed.load(Ordering::Relaxed)
     }
+}
+
+/// Returns the part of an event's name that its counts keep.
+fn key(event: &AnyEvent) -> &str {
+    let name = event.name();
+    &name[..name.floor_char_boundary(MAX_NAME_BYTES)]
 }

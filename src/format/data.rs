@@ -204,14 +204,14 @@ impl<S: Section> Setting for S {
                     let known: Vec<&str> = fields.iter().map(|(known, _)| *known).collect();
                     let known = known.join(", ");
                     let text = format!("unknown `{path}`: {value}, expected one of {known}");
-                    return Err(Mistake { path, text });
+                    return Err(Mistake::new(path, text));
                 }
             }
         }
         if let Some(name) = missing.first() {
             let path = join(path, name);
             let text = format!("missing `{path}`, which has no default");
-            return Err(Mistake { path, text });
+            return Err(Mistake::new(path, text));
         }
         let refused = |refusal: Refusal| Refusal { path: join(path, &refusal.path), ..refusal };
         self.check().map_err(|refusal| refused(refusal).into())

@@ -2,6 +2,8 @@
 
 use std::fmt::{self, Display, Write};
 
+use crate::causes::short_name;
+
 /// Formats a name for use within a single line, without affecting the surrounding text. Line breaks and other control
 /// characters, including bidirectional overrides, are escaped (as in `\n`), and right-to-left text is isolated.
 pub(crate) struct Isolated<'a>(pub(crate) &'a str);
@@ -24,6 +26,11 @@ impl Display for Isolated<'_> {
         }
         if is_isolated { f.write_char('\u{2069}') } else { Ok(()) }
     }
+}
+
+/// Formats a name for a table. It is cut too, because padding to over 65,535 characters panics.
+pub(crate) fn name_cell(name: &str) -> String {
+    Isolated(&short_name(name)).to_string()
 }
 
 /// Whether a character controls a terminal, breaks the line, or changes the direction of a text.

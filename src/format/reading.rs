@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 use std::mem::ManuallyDrop;
 
 use super::Refusal;
+use crate::causes::for_log;
 
 thread_local! {
     /// `None` unless this thread is reading a file.
@@ -28,16 +29,24 @@ struct Notes {
     sizes: BTreeSet<String>,
 }
 
-/// A rejected setting, with the full error message.
+/// A rejected setting, with its error message.
 #[derive(Clone, Debug)]
 pub(crate) struct Mistake {
     pub(crate) path: String,
     pub(crate) text: String,
 }
 
+impl Mistake {
+    /// Cuts `text`, which quotes the file.
+    pub(crate) fn new(path: String, text: String) -> Self {
+        Self { path, text: for_log(text) }
+    }
+}
+
 impl From<Refusal> for Mistake {
     fn from(refusal: Refusal) -> Self {
-        Self { text: refusal.to_string(), path: refusal.path }
+        let text = refusal.to_string();
+        Self::new(refusal.path, text)
     }
 }
 

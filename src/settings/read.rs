@@ -1,18 +1,28 @@
 //! Reads settings files, coping with the ways editors save them.
 
 use std::error::Error;
+use std::fs::{self, File};
+use std::io::Read;
 use std::path::Path;
+use std::thread;
 use std::time::Duration;
-use std::{fs, thread};
 
 type AnyError = Box<dyn Error + Send + Sync>;
 
 /// The delay between two reads of a file that has changed.
 const PAUSE: Duration = Duration::from_millis(10);
 
+/// The maximum size of a file. A wrong path may name a log, a dump or an endless device.
+const MAX_BYTES: usize = 16 << 20;
+
 /// Reads a file as UTF-8, unless a byte order mark says that it is UTF-16.
 pub(super) fn read(path: &Path) -> Result<String, AnyError> {
-    let bytes = fs::read(path)?;
+    let mut bytes = Vec::new();
+    File::open(path)?.take(MAX_BYTES as u64 + 1).read_to_end(&mut bytes)?;
+    if bytes.len() > MAX_BYTES {
+        return Err("the file is larger than 16 MiB: check its path".into());
+    }
+
     let (text, _, is_malformed) = encoding_rs::UTF_8.decode(&bytes);
     if is_malformed {
         let valid = text.chars().take_while(|char| *char != char::REPLACEMENT_CHARACTER);

@@ -55,9 +55,11 @@ fn the_deepest_pattern_matches_a_topic_of_any_depth() {
     let mut early = topics.subscribe(&pattern, Overflow::Latest).unwrap();
 
     let topic = levels(100_000);
-    let used = measure(|| _ = block_on(topics.publish_retained(topic.clone(), 7)).unwrap());
+    let used = measure(|| _ = block_on(topics.publish(topic.clone(), 6)).unwrap());
     assert!(used.bytes_max < 8 * topic.len() as u64, "{used:?}");
+    assert_eq!(*block_on(early.recv()).unwrap(), 6);
 
+    block_on(topics.publish_retained(levels(512), 7)).unwrap();
     let mut late = topics.subscribe(&pattern, Overflow::Latest).unwrap();
     assert_eq!([&mut early, &mut late].map(|it| *block_on(it.recv()).unwrap()), [7, 7]);
 }

@@ -7,6 +7,7 @@ use serde::de::{DeserializeSeed, Deserializer, Error, IgnoredAny, MapAccess, Seq
 use serde::ser::{Serialize, Serializer};
 
 use super::join;
+use crate::causes::short_name;
 use crate::format::reading::Part;
 use crate::format::{SIZE, TIME, parse_bytes, parse_duration};
 
@@ -66,7 +67,7 @@ impl<'a> AnyValue<'a> {
         if seen.insert(name.to_owned()) {
             return Ok(());
         }
-        let path = join(&self.path, name);
+        let path = short_name(join(&self.path, name));
         Err(E::custom(format_args!("invalid `{path}`: set twice, expected once")))
     }
 

@@ -2,11 +2,14 @@
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
-use std::fmt;
+use std::fmt::{self, Write};
 use std::num::NonZeroU64;
 use std::time::Duration;
 
 use mtaio_runtime::{Instant, TaskName};
+
+use crate::causes::{MAX_NAME_BYTES, short_name};
+use crate::format::name_cell;
 
 /// Identifies a span of a profiler. Spans are numbered from 1 in the order they begin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -36,7 +39,7 @@ pub struct SpanRecord {
     pub mark: NonZeroU64,
     /// The span that this one is part of.
     pub parent: Option<SpanId>,
-    /// The span's name.
+    /// The span's name, cut at 200 bytes.
     pub name: TaskName,
     /// The time from [`trace`](crate::monitor::Span::trace) to the first poll, when the span begins.
     pub waited: Duration,
@@ -140,6 +143,22 @@ pub struct NameSummary {
     pub longest: Duration,
 }
 
+/// Cuts a long name. A short one, which is the usual case, costs no allocation.
+pub(super) fn bounded(name: TaskName) -> TaskName {
+    /// Fails when it is given more than this many bytes.
+    struct Room(usize);
+
+    impl Write for Room {
+        fn write_str(&mut self, text: &str) -> fmt::Result {
+            self.0 = self.0.checked_sub(text.len()).ok_or(fmt::Error)?;
+            Ok(())
+        }
+    }
+
+    let fits = write!(Room(MAX_NAME_BYTES), "{name}").is_ok();
+    if fits { name } else { short_name(name).into() }
+}
+
 /// Adds a span to the row of its name.
 pub(crate) fn add(names: &mut BTreeMap<String, NameSummary>, span: &SpanRecord) {
     let mut name = span.name.to_string();
@@ -168,19 +187,22 @@ impl Summary {
 
     /// Returns the row of a name.
     pub fn get(&self, name: &str) -> Option<&NameSummary> {
+        let name = short_name(name);
         self.names.iter().find(|row| row.name == name)
     }
 }
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let width = self.names.iter().map(|row| row.name.chars().count()).max().unwrap_or(0).max(4);
+        let names = Vec::from_iter(self.names.iter().map(|row| name_cell(&row.name)));
+        let width = names.iter().map(|name| name.chars().count()).max().unwrap_or(0).max(4);
+
         write!(f, "{:width$} {:>9} {:>9} {:>10}", "name", "spans", "running", "polls")?;
         for title in ["busy", "idle", "longest poll", "longest"] {
             write!(f, " {title:>14}")?;
         }
-        for row in &self.names {
-            let NameSummary { name, spans, running, polls, .. } = row;
+        for (row, name) in self.names.iter().zip(names) {
+            let NameSummary { spans, running, polls, .. } = row;
             write!(f, "\n{name:width$} {spans:>9} {running:>9} {polls:>10}")?;
             for time in [row.busy, row.idle, row.longest_poll, row.longest] {
                 write!(f, " {:>14}", format!("{time:.3?}"))?;

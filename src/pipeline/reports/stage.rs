@@ -3,6 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use crate::format::name_cell;
 use crate::pipeline::flow::link::StageOutline;
 use crate::pipeline::flow::timing::Times;
 
@@ -121,7 +122,7 @@ impl fmt::Display for StageTable<'_> {
 fn cells(stage: &StageReport) -> [String; 8] {
     let if_timed = |cell: String| if stage.busy.is_zero() { "-".to_owned() } else { cell };
     [
-        stage.name.clone(),
+        name_cell(&stage.name),
         stage.taken.to_string(),
         stage.given.to_string(),
         stage.errors.to_string(),

@@ -114,17 +114,35 @@ pub fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
 /// Runs a test in a child process that may open 64 files. Returns `false` in that child.
 #[cfg(target_os = "linux")]
 pub fn rerun_with_few_descriptors(test: &str) -> bool {
-    if env::var_os("MTAIO_FEW_DESCRIPTORS").is_some() {
+    rerun_with_ulimit(test, "-n 64")
+}
+
+/// Runs a test in a child process that may map 128 MiB beyond the size of its binary. Returns
+/// `false` in that child, and wherever the test has to run without the limit.
+pub fn rerun_with_little_memory(test: &str) -> bool {
+    // The limit would count an emulator's own memory too.
+    if !cfg!(target_os = "linux") || env::var_os("MTAIO_EMULATOR").is_some() {
+        return false;
+    }
+
+    let binary = env::current_exe().and_then(fs::metadata).expect("the test binary should exist");
+    rerun_with_ulimit(test, &format!("-v {}", binary.len() / 1024 + 128 * 1024))
+}
+
+fn rerun_with_ulimit(test: &str, limit: &str) -> bool {
+    if env::var_os("MTAIO_ULIMIT").is_some() {
         return false;
     }
 
     let binary = this_binary();
     let output = Command::new("sh")
-        .args(["-c", r#"ulimit -n 64 && exec "$0" "$@""#])
+        .args(["-c", r#"ulimit $MTAIO_ULIMIT && exec "$0" "$@""#])
         .arg(binary.get_program())
         .args(binary.get_args())
         .arg(test)
-        .env("MTAIO_FEW_DESCRIPTORS", "1")
+        .env("MTAIO_ULIMIT", limit)
+        // Otherwise, glibc reserves 64 MiB of address space for each thread.
+        .env("MALLOC_ARENA_MAX", "1")
         .output()
         .expect("the shell should start");
     assert!(String::from_utf8_lossy(&output.stdout).contains(" 1 passed"), "{output:?}");

@@ -143,7 +143,7 @@ const fn fails(failures: Sum, total: Sum, above: f64) -> Test {
     Test::Fails { failures, total, backlog: Sum::ZERO, above }
 }
 
-/// `metrics` counts the requests, and those of them whose body has broken.
+/// `metrics` counts the requests and their broken bodies.
 const fn route_fails(metrics: &'static [&'static str; 2]) -> Check {
     let [requests @ .., _broken_bodies] = metrics;
     let failures = Sum::of(metrics).only(|status| status.starts_with('5') || status == "error");
