@@ -41,6 +41,7 @@ fn describe(action: &Action) -> (&'static str, String) {
         Action::Job(id, JobAction::Retry) => ("retry", format!("id={id:?}")),
         Action::Job(id, JobAction::Restart) => ("restart", format!("id={id:?}")),
         Action::Job(id, JobAction::Cancel) => ("cancel", format!("id={id:?}")),
+        Action::Job(id, JobAction::Remove) => ("remove", format!("id={id:?}")),
         Action::Job(id, JobAction::RunNow) => ("run_now", format!("id={id:?}")),
         Action::StopBulk => ("stop", String::new()),
         Action::Trigger(name) => ("trigger", format!("schedule={name:?}")),
@@ -62,6 +63,7 @@ async fn apply(queue: &Arc<Shared>, action: Action, bulk: &BulkActions) -> Resul
         }
         Action::StopBulk => bulk.stop(queue),
         Action::Job(id, JobAction::Cancel) => cancel(queue, &id).await?,
+        Action::Job(id, JobAction::Remove) => remove(queue, &id).await?,
     };
     Ok(json!({ "changed": changed }))
 }
@@ -107,6 +109,18 @@ async fn cancel(queue: &Shared, id: &str) -> Result<bool, Failure> {
         return Ok(false);
     }
     Err(wrong_state(id, job.state, "waiting, running, delayed or dead"))
+}
+
+/// Returns `false` if the job was already removed or cancelled. A job that someone has retried in
+/// the meantime is spared, since it may be halfway through its steps.
+async fn remove(queue: &Shared, id: &str) -> Result<bool, Failure> {
+    if queue.remove_dead(vec![id.to_owned()]).await? > 0 {
+        return Ok(true);
+    }
+    match known_job(queue, id).await?.state {
+        JobState::Cancelled => Ok(false),
+        state => Err(wrong_state(id, state, "dead")),
+    }
 }
 
 fn wrong_state(id: &str, state: JobState, expected: &str) -> Failure {

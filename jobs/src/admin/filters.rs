@@ -9,6 +9,7 @@ use super::json::{delay_reason_name, state_name};
 use super::reply::Failure;
 use super::route::{UNFINISHED, check_name, parameters, parse_choice};
 use crate::queue::Shared;
+use crate::queue::error_search::ErrorSearch;
 use crate::select::{Action, Criteria};
 use crate::{DelayReason, JobState, Selection};
 
@@ -20,14 +21,17 @@ const MAX_SPREAD_SECONDS: u64 = 24 * 60 * 60;
 const MAX_PATTERNS: usize = 20;
 
 /// The parameters that narrow or pace another route, and those that look as if they did.
-const NARROWING: [&str; 14] = [
+const NARROWING: [&str; 17] = [
     "state",
     "group",
     "key",
     "error",
+    "search",
     "error_pattern",
     "delay_reason",
     "spread_over",
+    "counted",
+    "counted_ago",
     "after",
     "limit",
     "id",
@@ -51,20 +55,34 @@ pub(super) struct Filters {
     group: Option<String>,
     criteria: Criteria,
     spread: Duration,
+    /// How many jobs the caller has confirmed. If more match, none may be changed.
+    pub(super) counted: Option<usize>,
+    /// How long ago the caller began to count them.
+    counted_ago: Duration,
 }
 
 impl Filters {
     /// Parses the query of a count or a summary.
     pub(super) fn parse(query: &str) -> Result<Self, Failure> {
-        let names = ["state", "group", "key", "error", "error_pattern", "delay_reason"];
+        let names = ["state", "group", "key", "error", "search", "error_pattern", "delay_reason"];
         Self::new(query, parameters(query, names)?, &UNFINISHED)
     }
 
     /// Parses the query of a bulk action.
     pub(super) fn parse_for(action: Action, query: &str) -> Result<Self, Failure> {
-        let names =
-            ["state", "group", "key", "error", "error_pattern", "delay_reason", "spread_over"];
-        let [values @ .., spread] = parameters(query, names)?;
+        let names = [
+            "state",
+            "group",
+            "key",
+            "error",
+            "search",
+            "error_pattern",
+            "delay_reason",
+            "spread_over",
+            "counted",
+            "counted_ago",
+        ];
+        let [values @ .., spread, counted, counted_ago] = parameters(query, names)?;
         let states: &[JobState] = match action {
             Action::Retry => &[JobState::Dead],
             Action::RunNow => &[JobState::Delayed],
@@ -74,7 +92,12 @@ impl Filters {
         if action == Action::RunNow && filters.criteria.delay_reason.is_none() {
             parse_choice("delay_reason", "", &DELAY_REASONS, delay_reason_name)?;
         }
-        Ok(Self { spread: spread.as_deref().map_or(Ok(Duration::ZERO), parse_spread)?, ..filters })
+        Ok(Self {
+            spread: spread.as_deref().map_or(Ok(Duration::ZERO), parse_spread)?,
+            counted: counted.as_deref().map(parse_counted).transpose()?,
+            counted_ago: counted_ago.as_deref().map_or(Ok(Duration::ZERO), parse_counted_ago)?,
+            ..filters
+        })
     }
 
     /// Parses the query of a repair. Returns its dead jobs, and those that await a retry.
@@ -97,24 +120,40 @@ impl Filters {
         let parts = [(JobState::Dead, None), (JobState::Delayed, Some(DelayReason::AwaitingRetry))];
         Ok(parts.map(|(state, delay_reason)| {
             let criteria = Criteria { delay_reason, ..criteria.clone() };
-            Self { state, group: None, criteria, spread }
+            Self {
+                state,
+                group: None,
+                criteria,
+                spread,
+                counted: None,
+                counted_ago: Duration::ZERO,
+            }
         }))
     }
 
     fn new(
         query: &str,
-        [state, group, criteria @ ..]: [Option<String>; 6],
+        [state, group, criteria @ ..]: [Option<String>; 7],
         states: &[JobState],
     ) -> Result<Self, Failure> {
         reject_empty_values(query)?;
         let state = parse_choice("state", &state.unwrap_or_default(), states, state_name)?;
         let group = group.map(|name| check_name("group", name)).transpose()?;
         let criteria = parse_criteria(Some(state), criteria)?;
-        Ok(Self { state, group, criteria, spread: Duration::ZERO })
+        Ok(Self {
+            state,
+            group,
+            criteria,
+            spread: Duration::ZERO,
+            counted: None,
+            counted_ago: Duration::ZERO,
+        })
     }
 
     pub(super) fn on(self, queue: &Arc<Shared>) -> Selection {
-        Selection::new(queue, self.state, self.group, self.criteria).spread_over(self.spread)
+        Selection::new(queue, self.state, self.group, self.criteria)
+            .spread_over(self.spread)
+            .backdate(self.counted_ago)
     }
 }
 
@@ -151,7 +190,7 @@ fn reject_empty_values(query: &str) -> Result<(), Failure> {
 
 pub(super) fn parse_criteria(
     state: Option<JobState>,
-    [key, error, pattern, reason]: [Option<String>; 4],
+    [key, error, search, pattern, reason]: [Option<String>; 5],
 ) -> Result<Criteria, Failure> {
     let parse_reason = |name: String| match state {
         Some(JobState::Delayed) => {
@@ -159,9 +198,11 @@ pub(super) fn parse_criteria(
         }
         _ => Err(Failure::invalid("delay_reason", &name, "it only with `state=delayed`")),
     };
+    let search = search.map(|text| check_text("search", text)).transpose()?;
     Ok(Criteria {
         key: key.map(|key| check_name("key", key)).transpose()?,
         error_contains: error.map(|text| check_text("error", text)).transpose()?,
+        search: search.as_deref().map(ErrorSearch::new),
         error_patterns: Vec::from_iter(
             pattern.map(|text| check_text("error_pattern", text)).transpose()?,
         ),
@@ -181,4 +222,13 @@ fn parse_spread(text: &str) -> Result<Duration, Failure> {
     seconds.map(Duration::from_secs).ok_or_else(|| {
         Failure::invalid("spread_over", text, format_args!("0 to {MAX_SPREAD_SECONDS} seconds"))
     })
+}
+
+fn parse_counted(text: &str) -> Result<usize, Failure> {
+    text.parse().map_err(|_| Failure::invalid("counted", text, "a whole number of 0 or more"))
+}
+
+fn parse_counted_ago(text: &str) -> Result<Duration, Failure> {
+    let time = text.parse().ok().and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    time.ok_or_else(|| Failure::invalid("counted_ago", text, "0 or more seconds"))
 }

@@ -21,6 +21,15 @@ pub(super) struct Plan {
     backoffs: Option<Filters>,
 }
 
+/// Why a plan was not carried out to its end.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum Halt {
+    #[error("{found} jobs match, expected at most the {counted} that were counted")]
+    TooMany { found: usize, counted: usize },
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
 impl Plan {
     pub(super) fn parse(action: Action, query: &str) -> Result<Self, Failure> {
         let main = (action, Filters::parse_for(action, query)?);
@@ -44,7 +53,7 @@ impl Plan {
         self,
         queue: &Arc<Shared>,
         report: impl Fn(Progress) + Sync,
-    ) -> Result<(), StoreError> {
+    ) -> Result<(), Halt> {
         let mut parts = vec![self.main];
         parts.extend(self.backoffs.map(|filters| (Action::RunNow, filters)));
 
@@ -55,7 +64,15 @@ impl Plan {
             report(sum.unwrap_or(progress));
         };
         let runs = parts.into_iter().enumerate().map(|(index, (action, filters))| async move {
-            filters.on(queue).apply(action, |progress| update(index, progress)).await
+            let counted = filters.counted;
+            let selection = filters.on(queue);
+            let prepared = selection.prepare(action).await?;
+
+            let found = prepared.ids.len();
+            if let Some(counted) = counted.filter(|counted| found > *counted) {
+                return Err(Halt::TooMany { found, counted });
+            }
+            Ok(prepared.apply(|progress| update(index, progress)).await?)
         });
         try_join_all(runs).await.map(drop)
     }

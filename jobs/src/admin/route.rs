@@ -75,6 +75,7 @@ pub(super) enum JobAction {
     Retry,
     Restart,
     Cancel,
+    Remove,
     RunNow,
 }
 
@@ -117,6 +118,7 @@ impl Route {
             ["jobs", id, "retry"] => Self::Action(queue, job(id, JobAction::Retry)?),
             ["jobs", id, "restart"] => Self::Action(queue, job(id, JobAction::Restart)?),
             ["jobs", id, "cancel"] => Self::Action(queue, job(id, JobAction::Cancel)?),
+            ["jobs", id, "remove"] => Self::Action(queue, job(id, JobAction::Remove)?),
             ["jobs", id, "run_now"] => Self::Action(queue, job(id, JobAction::RunNow)?),
             ["count"] => Self::Query(queue, Query::Count(Filters::parse(query)?)),
             ["errors"] => Self::Query(queue, Query::Errors(Filters::parse(query)?)),
@@ -147,8 +149,17 @@ fn bulk_action(name: &str, uri: &Uri) -> Result<Plan, Failure> {
 }
 
 fn job_list(query: &str) -> Result<JobList, Failure> {
-    let names =
-        ["state", "group", "after", "limit", "key", "error", "error_pattern", "delay_reason"];
+    let names = [
+        "state",
+        "group",
+        "after",
+        "limit",
+        "key",
+        "error",
+        "search",
+        "error_pattern",
+        "delay_reason",
+    ];
     let [state, group, after, limit, criteria @ ..] = parameters(query, names)?;
     let group = group.map(|name| check_name("group", name)).transpose()?;
     if let Some(after) = after.as_ref().filter(|after| after.len() > MAX_POSITION) {

@@ -7,6 +7,8 @@ pub(super) use self::enabled::{list, trigger};
 
 #[cfg(feature = "schedule")]
 mod enabled {
+    use std::time::UNIX_EPOCH;
+
     use futures_util::future::try_join_all;
     use http::StatusCode;
     use mtaio_runtime::Runtime;
@@ -25,13 +27,16 @@ mod enabled {
     async fn describe(queue: &Shared, schedule: &Control) -> Result<Value, Failure> {
         let last_run = schedule.last_run(queue).await?;
         let now = queue.info.rt.wall_clock();
+        let next_run = schedule.next_run(now);
         let (expression, time_zone) = schedule.expression();
         Ok(json!({
             "name": schedule.name(),
             "expression": expression,
             "time_zone": time_zone,
-            "next_run_in": schedule.next_run(now).map(|time| seconds_between(now, time)),
+            "next_run_in": next_run.map(|time| seconds_between(now, time)),
+            "next_run_at": next_run.map(|time| seconds_between(UNIX_EPOCH, time)),
             "last_run_ago": last_run.as_ref().map(|(time, _)| seconds_between(*time, now)),
+            "last_run_at": last_run.as_ref().map(|(time, _)| seconds_between(UNIX_EPOCH, *time)),
             "last_run": last_run.as_ref().map(|(_, job)| job_summary(job)),
         }))
     }

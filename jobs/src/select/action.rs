@@ -34,29 +34,46 @@ pub(crate) struct Progress {
     pub(crate) changed: usize,
 }
 
-impl Selection {
-    /// Calls `report` once the jobs are known, and after each batch.
-    pub(crate) async fn apply(
-        &self,
-        action: Action,
-        mut report: impl FnMut(Progress),
-    ) -> Result<usize, StoreError> {
-        self.check(action)?;
-        let mut scan = Scan::new(self)?;
-        let ids = read_ids(&mut scan).await?;
+/// An action whose jobs are known, and not yet changed.
+pub(crate) struct Prepared<'a> {
+    selection: &'a Selection,
+    action: Action,
+    scan: Scan<'a>,
+    pub(crate) ids: Vec<String>,
+}
+
+impl Prepared<'_> {
+    /// Calls `report` at the start, and after each batch.
+    pub(crate) async fn apply(self, mut report: impl FnMut(Progress)) -> Result<usize, StoreError> {
+        let Self { selection, action, scan, ids } = self;
         let mut progress = Progress { total: ids.len(), done: 0, changed: 0 };
         report(progress);
-        let rt = &self.queue.info.rt;
+
+        let rt = &selection.queue.info.rt;
         let began_at = rt.now();
-        let per_job = self.spread / u32::try_from(ids.len().max(1)).unwrap_or(u32::MAX);
+        let per_job = selection.spread / u32::try_from(ids.len().max(1)).unwrap_or(u32::MAX);
         for batch in ids.chunks(batch_size(per_job)) {
             let done = u32::try_from(progress.done).unwrap_or(u32::MAX);
             rt.sleep_until(began_at.saturating_add(per_job.saturating_mul(done))).await;
-            progress.changed += self.change(action, scan.confirm(batch.to_vec()).await?).await?;
+            let matching = scan.confirm(batch.to_vec()).await?;
+            progress.changed += selection.change(action, matching).await?;
             progress.done += batch.len();
             report(progress);
         }
         Ok(progress.changed)
+    }
+}
+
+impl Selection {
+    pub(super) async fn apply(&self, action: Action) -> Result<usize, StoreError> {
+        self.prepare(action).await?.apply(|_| {}).await
+    }
+
+    pub(crate) async fn prepare(&self, action: Action) -> Result<Prepared<'_>, StoreError> {
+        self.check(action)?;
+        let mut scan = Scan::new(self)?;
+        let ids = read_ids(&mut scan).await?;
+        Ok(Prepared { selection: self, action, scan, ids })
     }
 
     /// Checks that the action applies to the selected jobs.

@@ -69,6 +69,7 @@ impl<'a> Scan<'a> {
     /// makes the offset of the store's clock irrelevant.
     fn min_age(&self) -> Duration {
         let elapsed = self.selection.queue.info.rt.now().saturating_duration_since(self.began_at);
+        let elapsed = elapsed.saturating_add(self.selection.backdating);
         elapsed.saturating_sub(ROUNDING + elapsed / MAX_DRIFT)
     }
 

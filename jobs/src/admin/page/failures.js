@@ -16,7 +16,12 @@ function failuresOf({ errors, queues }) {
 
 const isInView = ({ name }) => view.queue == null || name === view.queue;
 const isRecentError = error => error.shares.some(share => share.recent);
-const shownFailures = errors => (view.all_errors ? errors : errors.slice(0, ERRORS_SHOWN));
+
+/** While some queues have yet to be read, the most urgent errors may be missing, so the order is not settled. */
+function shownFailures(errors, queues) {
+  const isSettled = !queues.some(queue => queue.scan.pending);
+  return inStableOrder([view.queue, view.all_errors], errors, view.all_errors ? Infinity : ERRORS_SHOWN, isSettled);
+}
 
 /** An empty pattern selects nothing. */
 function repairable({ pattern, shares }) {
@@ -113,11 +118,12 @@ function failuresSection(overview) {
   const failing = new Set(errors.flatMap(error => error.shares.filter(share => share.recent).map(share => share.name)));
   const title = view.queue != null ? ['Errors in ', label(view.queue)]
     : ['Errors', failing.size > 0 && tag(flag('bad', `${failing.size} of ${plural(queues.length, 'queue')} failing`))];
+  const shown = shownFailures(errors, queues);
   const toggle = toggleLink('all_errors', `Show all ${errors.length} errors`);
   return [
     heading([title, staleness], errors.filter(repairable).length > 1 && button('Retry several…')),
-    errors.length > 0 && table(columns, shownFailures(errors), patternOf),
-    errors.length > ERRORS_SHOWN && note(toggle),
+    errors.length > 0 && table(columns, shown, patternOf),
+    errors.length > (view.all_errors ? ERRORS_SHOWN : shown.length) && note(toggle),
     others > 0 && note(`Other errors: ${plural(others, 'job')}`),
     gaps,
     snoozedNote(queues),
@@ -127,10 +133,10 @@ function failuresSection(overview) {
 const queuesOf = errors => [...new Set(errors.flatMap(error => error.shares.map(share => share.queue)))];
 const namesOf = queues => joined(queues.map(queue => label(queue.name)));
 
-/** Resolves to the errors that the operator confirms. Those that are recent in all of their queues are preselected. */
+/** Resolves to the errors that the operator confirms. Only the operator knows which are fixed, so none is preselected. */
 async function askToRepair(offered) {
   const isSingle = offered.length === 1;
-  const boxes = offered.map(error => create('input', { type: 'checkbox', hidden: isSingle, checked: isSingle || error.shares.every(share => share.recent) }));
+  const boxes = offered.map(() => create('input', { type: 'checkbox', hidden: isSingle, checked: isSingle }));
   const chosen = () => offered.filter((_, index) => boxes[index].checked);
   const total = () => (chosen().some(mayHaveMore) ? 'at least ' : '') + plural(sum(chosen(), repairable), 'job');
   const line = error => create('p', {}, create('small', {}, namesOf(queuesOf([error])), `: ${plural(repairable(error), 'job')} · `, failureAge(error)));

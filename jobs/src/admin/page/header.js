@@ -36,7 +36,7 @@ function viewTitle() {
     job != null && `Job ${job}`,
     key != null && `Key ${key}`,
     error_pattern ?? error,
-    state != null && capitalize(`${state} jobs`),
+    state != null && capitalize(`${stateName(state)} jobs`),
     DELAY_REASONS[delay_reason],
     group != null && `Group ${group}`,
     queue,

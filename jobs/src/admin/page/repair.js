@@ -47,29 +47,38 @@ function errorsSection(reply, filters) {
       error.example !== error.pattern && `: ${printable(error.example)}`)),
   ];
   const buttons = error => error.pattern !== '' && create('span', { class: 'row-buttons' }, isDead
-    ? [bulkButton('retry', filtersOf(error), `Retry all ${count(error)}`), bulkButton('remove', filtersOf(error), 'Remove')]
+    ? [bulkButton('retry', filtersOf(error), `Retry all ${count(error)}`), bulkButton('remove', filtersOf(error), `Remove all ${count(error)}`)]
     : bulkButton('run_now', filtersOf(error), `Run all ${count(error)} now`));
   const columns = [
     { title: 'Error', cell: message },
     { title: 'Jobs', cell: error => [count(error), create('span', { class: 'narrow' }, error.count === 1 ? ' job' : ' jobs')] },
     buttonColumn(buttons),
   ];
-  const rest = errors.slice(ERRORS_SHOWN).reduce((sum, error) => sum + error.count, others);
+  const shown = inStableOrder(reply.path, errors, ERRORS_SHOWN);
+  const rest = others + sum(errors.filter(error => !shown.includes(error)), error => error.count);
   return [
     top,
-    table(columns, errors.slice(0, ERRORS_SHOWN), patternOf, error => error.pattern === view.error_pattern),
+    table(columns, shown, patternOf, error => error.pattern === view.error_pattern),
     rest > 0 && note(`Other errors: ${plural(rest, 'job')}`),
     truncated && note('There are too many jobs to read them all. Later ones may have other errors.'),
   ];
 }
 
+/** How many jobs the list has on all of its pages. For a long list with filters, it is a lower bound. */
+function listCount({ jobs, next }, counts) {
+  if (view.after == null && next == null) return formatCount(jobs.length);
+  const total = !isFiltered() && counts?.[view.state];
+  return total ? formatCount(total) : `${jobs.length}+`;
+}
+
 /** The buttons for all jobs of the list, on whichever page they are. */
-function listButtons() {
+function listButtons(page, counts) {
   const filters = currentFilters();
+  const all = `all ${listCount(page, counts)}`;
   return [
-    view.state === 'dead' && [bulkButton('retry', filters, 'Retry all'), bulkButton('remove', filters, 'Remove all')],
-    view.state === 'delayed' && view.delay_reason != null && bulkButton('run_now', filters, 'Run all now'),
-    ['waiting', 'delayed', 'dead'].includes(view.state) && bulkButton('cancel', filters, 'Cancel all'),
+    view.state === 'dead' && [bulkButton('retry', filters, `Retry ${all}`), bulkButton('remove', filters, `Remove ${all}`)],
+    view.state === 'delayed' && view.delay_reason != null && bulkButton('run_now', filters, `Run ${all} now`),
+    ['waiting', 'delayed', 'dead'].includes(view.state) && bulkButton('cancel', filters, `Cancel ${all}`),
   ];
 }
 
@@ -101,6 +110,9 @@ function bulkLine(queue, bulk) {
       total > 0 && create('span', {}, progressBar(done / total)),
       actionButton('stop', 'bulk action', queue));
   }
+  if (state === 'refused') {
+    return create('p', { 'data-key': queue }, icon('notable'), 'Nothing was changed in ', label(queue), `: ${printable(error)}.`);
+  }
   const result = [`${verb} ${plural(changed, 'job')} in `, label(queue), '.'];
   if (state === 'finished') {
     return create('p', { 'data-key': queue }, icon('fine'), result, done > changed && ` ${formatCount(done - changed)} no longer matched.`);
@@ -112,17 +124,25 @@ function bulkLine(queue, bulk) {
 function schedulesSection(reply) {
   if (!reply.path) return null;
   if (!reply.data) return [heading('Schedules'), placeholder(reply)];
-  const name = ({ name, expression, time_zone, next_run_in }) => [
+  const elapsed = (Date.now() - reply.receivedAt) / 1000;
+  const date = seconds => seconds != null && create('p', {}, create('small', {}, calendar.format(1000 * seconds)));
+  const countdown = seconds => (seconds > 0 ? `Next run in ${formatTime(seconds)}` : 'The next run is due');
+  const name = ({ name, expression, time_zone, next_run_in, next_run_at }) => [
     label(name),
     reason(create('code', { class: 'muted' }, printable(`${expression} ${time_zone}`))),
-    reason(next_run_in == null ? 'No further runs' : `Next run in ${formatTime(next_run_in)}`),
+    reason(next_run_in == null ? 'No further runs' : countdown(next_run_in - elapsed)),
+    date(next_run_at),
   ];
-  const lastRun = ({ last_run, last_run_ago }) => last_run
-    ? [link({ job: last_run.id }, last_run.state, { class: last_run.last_error != null && 'bad' }), create('p', {}, create('small', {}, `${formatTime(last_run_ago)} ago`))]
+  const lastRun = ({ last_run, last_run_ago, last_run_at }) => last_run
+    ? [
+      link({ job: last_run.id }, stateName(last_run.state), { class: last_run.last_error != null && 'bad' }),
+      create('p', {}, create('small', {}, `${formatTime(last_run_ago + elapsed)} ago`)),
+      date(last_run_at),
+    ]
     : create('span', { class: 'muted' }, NONE);
   const columns = [
     { title: 'Name', cell: name },
-    { title: 'Last run', cell: lastRun },
+    { title: 'Last run', style: 'last-run', cell: lastRun },
     buttonColumn(({ name }) => actionButton('trigger', 'schedule', name)),
   ];
   return [heading('Schedules'), table(columns, reply.data.schedules, nameOf)];

@@ -52,3 +52,26 @@ function arrange(parent, nodes) {
     else parent.insertBefore(node, position);
   }
 }
+
+const MAX_PLACES = 2000;
+/** The place of each error that a table has shown. The least recently shown comes first. */
+const places = new Map();
+let nextPlace = 0;
+
+/**
+ * Returns the first `limit` errors and those that the table has shown before, in the order in which they appeared. So no
+ * row swaps places under the pointer, and an urgent error still gets a row. Places are only given once `isSettled`.
+ */
+function inStableOrder(tableName, errors, limit, isSettled = true) {
+  const keyOf = error => JSON.stringify([tableName, error.pattern]);
+  const shown = errors.filter((error, index) => index < limit || places.has(keyOf(error)));
+  for (const key of isSettled ? shown.map(keyOf) : []) {
+    const place = places.get(key) ?? nextPlace++;
+    places.delete(key);
+    places.set(key, place);
+    if (places.size > MAX_PLACES) places.delete(places.keys().next().value);
+  }
+
+  const placeOf = error => places.get(keyOf(error)) ?? nextPlace;
+  return shown.sort((a, b) => placeOf(a) - placeOf(b));
+}

@@ -14,6 +14,8 @@ function readView() {
 let view = readView();
 
 const toQuery = values => String(new URLSearchParams(Object.entries(values).filter(([, value]) => value != null)));
+/** The query of a request with filters. An escape may stand for a character, or be part of the error, so it matches both. */
+const filterQuery = ({ error, ...others }) => toQuery({ ...others, search: error?.replace(ESCAPE, '*') });
 const fragmentWith = changes => `#${toQuery({ ...view, ...changes })}`;
 const link = (changes, text, attributes) => create('a', { href: fragmentWith(changes), ...attributes }, text);
 
@@ -48,6 +50,11 @@ function pathOf({ queue, kind, name }) {
   return `/queues/${segment(queue)}${rest}`;
 }
 
+/** A store doesn't distinguish the two. */
+const CANCELLED = 'cancelled or removed';
+const stateName = state => (state === 'cancelled' ? CANCELLED : state);
+const AFTER_REMOVAL = `Completed steps are not undone. Only the id is remembered for a while, and shows as “${CANCELLED}”.`;
+
 /** What each action is called, the consequence that the operator has to confirm, and why it may change nothing. */
 const ACTIONS = {
   pause: { text: 'Pause', done: 'Paused', warning: 'No instance starts its jobs until you resume it. Running jobs finish.' },
@@ -55,6 +62,10 @@ const ACTIONS = {
   retry: { text: 'Retry', done: 'Requeued' },
   restart: { text: 'Restart', done: 'Requeued', warning: 'Its completed steps are deleted, so all of them run again.' },
   cancel: { text: 'Cancel', done: 'Requested cancellation of', warning: 'A cancelled job can’t be retried. If its queue has an undo handler, that undoes its steps.' },
+  remove: {
+    text: 'Remove', done: 'Removed', warning: `Its data is deleted for good, so it can’t be retried. ${AFTER_REMOVAL}`,
+    unchanged: `The job was already ${CANCELLED}.`,
+  },
   run_now: { text: 'Run now', verb: 'run', done: 'Ended the delay of', unchanged: 'The job was already due.' },
   trigger: {
     text: 'Trigger', done: 'Triggered', warning: 'It gets an extra run now, to which its overlap policy applies.',
@@ -68,7 +79,7 @@ const BULK_ACTIONS = {
   retry: { text: 'Retry', doing: 'Requeuing', done: 'Requeued', canSpread: true, warning: 'Each gets a fresh set of attempts, and resumes after its completed steps.' },
   run_now: { text: 'Run', doing: 'Ending the delay of', done: 'Ended the delay of', canSpread: true, warning: 'They become due now. Pauses, caps and the order of keys still apply.' },
   cancel: { text: 'Cancel', doing: 'Cancelling', done: 'Cancelled', warning: 'Cancelled jobs can’t be retried. If the queue has an undo handler, that undoes their steps.' },
-  remove: { text: 'Remove', doing: 'Removing', done: 'Removed', warning: 'They are deleted for good, and can’t be retried. Their completed steps are not undone.' },
+  remove: { text: 'Remove', doing: 'Removing', done: 'Removed', warning: `Each job’s data is deleted for good, so it can’t be retried. ${AFTER_REMOVAL}` },
 };
 
 /** Creates a button for an action on all jobs that pass the filters, unless the service is read-only. */
@@ -81,6 +92,6 @@ function bulkButton(action, filters, text) {
 /** Creates a button for an action on one queue, group, job or schedule, unless the service is read-only. */
 function actionButton(action, kind, name, text = ACTIONS[action].text) {
   const target = JSON.stringify({ queue: ['queue', 'bulk action'].includes(kind) ? name : view.queue, kind, name });
-  const attributes = { type: 'button', class: action === 'cancel' && 'danger', 'data-action': action, 'data-target': target };
+  const attributes = { type: 'button', class: ['cancel', 'remove'].includes(action) && 'danger', 'data-action': action, 'data-target': target };
   return settings.allow_actions && create('button', attributes, text);
 }

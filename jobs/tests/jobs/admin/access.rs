@@ -93,6 +93,50 @@ fn every_check_that_is_set_must_pass() {
     });
 }
 
+#[test]
+fn the_line_end_of_a_secret_file_is_no_part_of_the_password() {
+    Sim::run(0, async |rt| {
+        for file in ["secret \n", "secret \r\n", "secret \n\n"] {
+            let admin = Admin::builder().queue(&queue(&rt, "mails")).password(file);
+            let admin = admin.build().unwrap();
+
+            // A script may send the whole file.
+            for (password, status) in [("secret ", 200), (file, 200), ("secret", 401)] {
+                let request = with_login(Request::get("/queues"), &format!(":{password}"));
+                assert_eq!(send(&admin, request).await.status(), status, "{password:?}");
+            }
+        }
+    });
+}
+
+#[test]
+fn a_browser_is_refused_with_a_sentence() {
+    Sim::run(0, async |rt| {
+        let admin = Admin::builder().queue(&queue(&rt, "mails")).password(PASSWORD);
+        let admin = admin.authorize(|_| false).build().unwrap();
+
+        for (password, status, sentence) in [
+            ("wrong", 401, "The password is wrong or missing."),
+            (PASSWORD, 403, "You are not authorized to see this page."),
+        ] {
+            let request = Request::get("/").header("accept", "text/html,*/*;q=0.8");
+            let response = send(&admin, with_login(request, &format!(":{password}"))).await;
+            assert_eq!(response.status(), status);
+            assert_eq!(response.headers()["content-type"], "text/html; charset=utf-8");
+            assert_eq!(response.headers().contains_key("www-authenticate"), status == 401);
+            assert!(response.body().contains(sentence), "{}", response.body());
+        }
+    });
+}
+
+pub(super) fn a_failed_login_shows_a_sentence(browser: &mut Browser) {
+    let admin = Admin::builder().queue(&queue(&Smol::global(), "mails")).password("secret\n");
+    let (url, _server) = serve(admin.authorize(|_| false).build().unwrap());
+    browser.open(&url.replace("//", "//ada:secret@"));
+    browser.wait_for_text("body", "You are not authorized to see this page.");
+    leave(browser);
+}
+
 /// The page's own requests must reuse the login.
 pub(super) fn an_operator_logs_in_once(browser: &mut Browser) {
     let mails = queue(&Smol::global(), "mails");

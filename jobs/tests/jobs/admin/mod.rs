@@ -4,10 +4,13 @@ mod access;
 mod actions;
 mod application;
 mod audit;
+mod confirmed;
+mod counted;
 mod incident;
 mod input;
 mod load;
 mod moving_rows;
+mod navigation;
 mod outage;
 mod overview;
 mod page;
@@ -15,8 +18,10 @@ mod providers;
 mod queries;
 mod questions;
 mod refusals;
+mod removals;
 mod repair;
 mod requests;
+mod searches;
 mod secrets;
 mod server;
 mod shop;
@@ -65,6 +70,14 @@ fn admin_of(queue: &JobQueue<String>) -> AdminBuilder {
 async fn give_up_on_all(queue: &JobQueue<String>) {
     let give_up = async |job: Job<String>| Err::<(), _>(GiveUp::new(job.into_inner()));
     queue.run(1, give_up).until_idle().await.into_result().unwrap();
+}
+
+/// Adds dead jobs with this error. Their ids are the error, `-` and a number.
+async fn kill(queue: &JobQueue<String>, error: &str, jobs: usize) {
+    let error = error.to_owned();
+    let pushes = (0..jobs).map(|number| queue.push(&error).id(format!("{error}-{number}")));
+    queue.push_all(pushes).await.unwrap();
+    give_up_on_all(queue).await;
 }
 
 fn encode(name: &str) -> String {

@@ -6,10 +6,10 @@ use mtaio_test::browser::Browser;
 use serde_json::json;
 use smol::block_on;
 
-use super::input::{focus, press_enter};
-use super::page::leave;
+use super::input::{click, focus, press_enter};
+use super::page::{count, leave};
 use super::server::serve;
-use super::{admin_of, queue};
+use super::{admin_of, kill, post, queue};
 
 const COUNT_CLICKS: &str = "window.clicks = 0; addEventListener('click', () => clicks++)";
 
@@ -74,4 +74,41 @@ fn a_selected_id_stays_that_of_its_job(browser: &mut Browser, queue: &JobQueue<S
         wait_for_rows(browser, "#jobs", rows);
         assert_eq!(browser.evaluate("String(getSelection())"), json!(selected));
     }
+}
+
+pub(super) fn errors_keep_their_order(browser: &mut Browser) {
+    const ROWS: &str =
+        "[...document.querySelectorAll('#errors tbody tr')].map(row => row.dataset.key)";
+    for view in ["", "#state=dead"] {
+        let mails = queue(&Smol::global(), "mails");
+        let admin = admin_of(&mails).allow_actions().build().unwrap();
+        let mut errors = Vec::from_iter(('a'..='j').map(String::from));
+        for error in &errors {
+            block_on(kill(&mails, error, 1));
+        }
+        let (url, _server) = serve(admin.clone());
+        browser.open(&format!("{url}{view}"));
+        browser.wait_for(&format!("{ROWS}.length === 10"));
+
+        // The new error is the most urgent, and the table is full.
+        block_on(kill(&mails, "outage", 20));
+        block_on(post(&admin, "/queues/mails/pause"));
+        browser.wait_for(&format!("load(reply => !reply.isLoading); {ROWS}.includes('outage')"));
+        errors.push("outage".to_owned());
+        assert_eq!(browser.evaluate(ROWS), json!(errors));
+        leave(browser);
+    }
+}
+
+pub(super) fn no_error_is_preselected(browser: &mut Browser) {
+    let mails = queue(&Smol::global(), "mails");
+    for error in ["outage", "no such user"] {
+        block_on(kill(&mails, error, 1));
+    }
+    let (url, _server) = serve(admin_of(&mails).allow_actions().build().unwrap());
+    browser.open(&url);
+    click(browser, "#errors .heading button");
+    browser.wait_for_text("dialog[open]", "no such user");
+    assert_eq!([count(browser, "dialog input:checked"), count(browser, "#accept:enabled")], [0, 0]);
+    leave(browser);
 }

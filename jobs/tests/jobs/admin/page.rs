@@ -19,8 +19,8 @@ use super::outage::an_outage_is_repaired;
 use super::server::serve;
 use super::stores::UNREACHABLE;
 use super::{
-    HOUR, ODD_NAMES, access, admin_of, encode, moving_rows, providers, questions, queue, shop,
-    status, views,
+    HOUR, ODD_NAMES, access, admin_of, encode, moving_rows, navigation, providers, questions,
+    queue, removals, searches, shop, status, views,
 };
 
 const MARKUP: &str = "<b>bold</b></script><img src=x onerror=\"window.injected=1\">";
@@ -31,7 +31,7 @@ const MARKUP: &str = "<b>bold</b></script><img src=x onerror=\"window.injected=1
 fn the_page_works_in_a_browser() {
     let mut browser = Browser::start();
     providers::four_kinds_are_repaired_from_the_first_screen(&mut browser);
-    providers::a_failed_undo_can_only_be_retried(&mut browser);
+    providers::a_failed_undo_can_only_be_retried_or_removed(&mut browser);
     resize(&mut browser, 1280, 960);
     markup_stays_text(&mut browser);
     any_job_can_be_opened_and_retried(&mut browser);
@@ -48,6 +48,26 @@ fn the_page_works_in_a_browser() {
     status::a_blocked_script_is_explained(&mut browser);
     failures_are_shown(&mut browser);
     access::an_operator_logs_in_once(&mut browser);
+}
+
+#[test]
+#[ignore = "needs Chromium"]
+fn the_page_has_no_surprises_in_a_browser() {
+    let mut browser = Browser::start();
+    resize(&mut browser, 1280, 960);
+    removals::jobs_that_die_during_the_question_are_spared(&mut browser);
+    removals::more_jobs_than_were_counted_are_asked_about_again(&mut browser);
+    removals::one_dead_job_can_be_removed(&mut browser);
+    removals::a_removed_job_shows_as_the_question_has_said(&mut browser);
+    searches::copied_and_typed_text_is_found(&mut browser);
+    moving_rows::errors_keep_their_order(&mut browser);
+    moving_rows::no_error_is_preselected(&mut browser);
+    navigation::the_focus_follows_and_returns(&mut browser);
+    navigation::going_back_closes_the_question(&mut browser);
+    navigation::every_button_fits_a_small_phone(&mut browser);
+    navigation::a_schedule_counts_down(&mut browser);
+    assert_eq!(browser.take_errors(), [""; 0]);
+    access::a_failed_login_shows_a_sentence(&mut browser);
 }
 
 pub(super) fn resize(browser: &mut Browser, width: u32, height: u32) {

@@ -43,10 +43,10 @@ pub(super) fn four_kinds_are_repaired_from_the_first_screen(browser: &mut Browse
         .map(request => request.name).filter(url => !url.endsWith('/overview'))";
     assert_eq!(browser.evaluate(other_requests), json!([]));
 
-    // The mail provider is back first, which takes four clicks. The other one takes two.
+    // The mail provider is back first, which takes four clicks. So does the other one.
     point_and_click(browser, "#errors button", "Retry several");
-    point_and_click(browser, "dialog label", "can't charge");
-    point_and_click(browser, "dialog label", "can't refund");
+    point_and_click(browser, "dialog label", "can't send receipt");
+    point_and_click(browser, "dialog label", "can't send to");
     assert_fits(browser, "overview_question");
     point_and_click(browser, "dialog button", "Retry 50 jobs");
     browser.wait_for_text("#bulk", "Requeued 30 jobs in receipt.");
@@ -55,6 +55,8 @@ pub(super) fn four_kinds_are_repaired_from_the_first_screen(browser: &mut Browse
     assert_eq!(block_on(application::run(&app, Providers::Up)), 50);
 
     point_and_click(browser, "#errors button", "Retry several");
+    point_and_click(browser, "dialog label", "can't charge");
+    point_and_click(browser, "dialog label", "can't refund");
     point_and_click(browser, "dialog button", "Retry 20 jobs");
     browser.wait_for("document.querySelectorAll('#errors tbody tr').length === 3");
     assert_fits(browser, "overview_repaired");
@@ -78,7 +80,7 @@ fn a_job_is_found_in_any_kind(browser: &mut Browser) {
     browser.wait_for_text("#job", "invalid UTF-8 in line 110");
 }
 
-pub(super) fn a_failed_undo_can_only_be_retried(browser: &mut Browser) {
+pub(super) fn a_failed_undo_can_only_be_retried_or_removed(browser: &mut Browser) {
     let orders = block_on(dead_compensation(&Smol::global()));
     let (url, _server) = serve(admin_of(&orders).allow_actions().build().unwrap());
     resize(browser, 1280, 960);
@@ -86,7 +88,10 @@ pub(super) fn a_failed_undo_can_only_be_retried(browser: &mut Browser) {
     browser.wait_for_text("#errors", "the refund failed");
     browser.wait_for_text("#job", "It can’t be restarted");
     assert_fits(browser, "failed_undo");
-    assert_eq!(count(browser, "#job button"), 1);
+    assert_eq!(
+        [count(browser, "#job button"), count(browser, "#job [data-action=remove]")],
+        [2, 1]
+    );
     point_and_click(browser, "#job button", "Retry the undo");
     browser.wait_for_text("#outcome", "Requeued");
     let order = block_on(orders.status("1")).unwrap();

@@ -13,9 +13,10 @@ fn an_action_without_filters_rejects_them() {
         mails.push(&String::new()).id("1").await.unwrap();
         let admin = admin_of(&mails).allow_actions().build().unwrap();
         let actions = "resume pause groups/ada/resume groups/ada/pause jobs/1/retry jobs/1/restart \
-            jobs/1/cancel jobs/1/run_now schedules/daily/trigger bulk/stop";
+            jobs/1/cancel jobs/1/remove jobs/1/run_now schedules/daily/trigger bulk/stop";
         let queries = "group=acme group= group Group=a %67roup=a group%5B%5D=a token=1&key=a id=1 \
-            state=dead error=a error_pattern=a delay_reason=snoozed spread_over=1 limit=1";
+            state=dead error=a error_pattern=a delay_reason=snoozed spread_over=1 limit=1 \
+            search=a counted=1 counted_ago=1";
         for action in actions.split(' ') {
             for query in queries.split(' ') {
                 let path = format!("/queues/mails/{action}?{query}");

@@ -1,6 +1,6 @@
 //! Filters, bulk actions, `run_now` and schedules.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 use http::Request;
 use mtaio::time::Backoff;
@@ -165,6 +165,7 @@ fn repairs_need_the_opt_in_and_the_content_type() {
             "bulk/remove?state=dead",
             "bulk/run_now?state=delayed&delay_reason=snoozed",
             "bulk/stop",
+            "jobs/1/remove",
             "jobs/1/run_now",
             "schedules/nightly/trigger",
         ] {
@@ -192,7 +193,7 @@ fn filters_do_not_see_hidden_values() {
         for route in ["jobs", "count", "errors"] {
             let path = format!("/queues/mails/{route}?state=dead");
             assert!(!get(&admin, &path).await.to_string().contains("secret"));
-            for filter in ["error", "error_pattern", "key", "group"] {
+            for filter in ["error", "search", "error_pattern", "key", "group"] {
                 let guess = async |text| get(&admin, &format!("{path}&{filter}={text}")).await;
                 assert_eq!(guess("secret").await, guess("public").await);
             }
@@ -304,9 +305,11 @@ fn a_schedule_is_listed_and_can_be_triggered() {
         let mut schedule = listed().await;
         let run = schedule["last_run"].take();
         assert_eq!((&run["state"], &run["last_error"]), (&json!("dead"), &json!("no data")));
+        let now = rt.wall_clock().duration_since(UNIX_EPOCH).unwrap().as_secs_f64();
         let expected = json!({
             "name": "hourly", "expression": "0 * * * *", "time_zone": "Europe/Berlin",
             "last_run": null, "last_run_ago": 60.0, "next_run_in": 3_540.0,
+            "last_run_at": now - 60.0, "next_run_at": now + 3_540.0,
         });
         assert_eq!(schedule, expected);
 

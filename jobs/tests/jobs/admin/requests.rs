@@ -70,7 +70,7 @@ fn an_invalid_request_is_explained() {
             ("jobs?limit=1&limit=2", r#"`parameter`: "limit", expected it only once"#),
             (
                 "jobs?stat=dead",
-                r#"`parameter`: "stat", expected one of state, group, after, limit, key, error, error_pattern, delay_reason"#,
+                r#"`parameter`: "stat", expected one of state, group, after, limit, key, error, search, error_pattern, delay_reason"#,
             ),
             (
                 "jobs?state=unknown",

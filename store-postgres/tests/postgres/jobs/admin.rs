@@ -1,16 +1,19 @@
 //! The admin service's overview and bulk actions.
 
+use std::sync::Arc;
+
 use anyhow::Result;
 use http::Request;
-use mtaio::RuntimeExt;
 use mtaio::time::Backoff;
+use mtaio::{DynRuntime, RuntimeExt};
 use mtaio_jobs::admin::Admin;
 use mtaio_jobs::{GiveUp, Job, JobExt, JobQueue};
 use serde_json::{Value, json};
 use tower_service::Service;
 
-use super::PATIENCE;
 use super::fleet::Fleet;
+use super::{PATIENCE, Setup};
+use crate::confirmed;
 
 async fn send(admin: &Admin, request: http::request::Builder) -> Result<Value> {
     let request = request.header("content-type", "application/json").body(())?;
@@ -84,4 +87,11 @@ fn an_error_is_shown_across_queues_and_repaired_in_one() -> Result<()> {
         assert_eq!(overview["errors"][1], Value::Null);
         Ok(())
     })
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn a_bulk_action_changes_only_the_jobs_that_were_counted() {
+    let setup = Setup::new();
+    confirmed::check(DynRuntime::new(&setup.rt), Arc::new(setup.store.clone())).await;
 }
