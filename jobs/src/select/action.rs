@@ -43,7 +43,7 @@ pub(crate) struct Prepared<'a> {
 }
 
 impl Prepared<'_> {
-    /// Calls `report` at the start, and after each batch.
+    /// Calls `report` before the first batch, and after each one.
     pub(crate) async fn apply(self, mut report: impl FnMut(Progress)) -> Result<usize, StoreError> {
         let Self { selection, action, scan, ids } = self;
         let mut progress = Progress { total: ids.len(), done: 0, changed: 0 };

@@ -1,4 +1,4 @@
-//! What an operator copies or types is found.
+//! Searches find the text that an operator copies or types.
 
 use mtaio_sim::Sim;
 use mtaio_smol::Smol;
