@@ -1,21 +1,17 @@
 //! The state of one quorum read. It makes no calls: it is fed replies, and says what to do next.
 
 use super::error::ReplicaError;
-use super::missed::Missing;
 use super::read::{Held, Newest};
 use crate::cache::Few;
 use crate::cache::codec::{Envelope, Opened};
 
-/// A read asks as many nodes as its quorum needs, and one more for each reply that fails or leaves
-/// a doubt.
+/// A read asks as many nodes as its quorum needs, and one more for each reply that fails.
 #[derive(Default)]
 pub(super) struct Quorum {
     rules: Rules,
     /// How many nodes to ask, and how many have been asked.
     wanted: usize,
     asked: usize,
-    /// How many replies to wait for, even if the quorum is reached with fewer.
-    compared: usize,
     /// How many replies count toward the quorum.
     pub(super) valid: usize,
     pub(super) failures: Vec<ReplicaError>,
@@ -29,9 +25,6 @@ pub(super) struct Quorum {
 pub(super) struct Rules {
     pub(super) replicas: usize,
     pub(super) needed: usize,
-    /// Whether reads and writes can use different nodes. A node without an entry may then have
-    /// missed the write, so the read goes on until it finds one.
-    pub(super) may_read_stale: bool,
 }
 
 pub(super) enum Reply {
@@ -52,33 +45,26 @@ pub(super) enum Step {
 }
 
 impl Quorum {
-    /// `prefetched` nodes have replied to a batch already. They are all compared, since that is free.
     #[inline]
-    pub(super) fn new(rules: Rules, prefetched: usize) -> Self {
-        let compared = rules.needed.max(prefetched);
-        Self { rules, wanted: compared, compared, ..Self::default() }
+    pub(super) fn new(rules: Rules) -> Self {
+        Self { rules, wanted: rules.needed, ..Self::default() }
     }
 
     #[inline]
     pub(super) fn next_step(&mut self) -> Step {
-        let Rules { replicas, needed, may_read_stale } = self.rules;
+        let Rules { replicas, needed } = self.rules;
         if self.asked < self.wanted.min(replicas) {
             self.asked += 1;
             return Step::Ask;
         }
 
         let in_flight = self.asked - self.replies();
-        let is_worth_waiting = if self.valid < needed {
-            self.valid + in_flight >= needed
-        } else {
-            self.replies() < self.compared || may_read_stale && self.newest.is_none()
-        };
-        if in_flight > 0 && is_worth_waiting { Step::Wait } else { Step::Stop }
+        let is_open = self.valid < needed && self.valid + in_flight >= needed;
+        if is_open { Step::Wait } else { Step::Stop }
     }
 
-    /// `missed` has this process's writes to the key that are yet to be replayed.
     #[inline]
-    pub(super) fn record(&mut self, node: usize, reply: Reply, missed: &[Missing]) {
+    pub(super) fn record(&mut self, node: usize, reply: Reply) {
         let (opened, bytes) = match reply {
             Reply::Entry(opened, bytes) => (Some(opened), Some(bytes)),
             Reply::Empty => (None, None),
@@ -91,18 +77,7 @@ impl Quorum {
         self.held.push((node, bytes));
         self.valid += 1;
 
-        // Only another replica can tell whether a value that this one missed is current.
         let version = opened.as_ref().map(|opened| opened.envelope.version);
-        let needs_witness = missed.iter().any(|(by, write)| {
-            *by == node && version < Some(write.version) && write.needs_witness()
-        });
-        if needs_witness {
-            self.compared = self.compared.max(self.replies() + 1);
-        }
-        if needs_witness || self.rules.may_read_stale && opened.is_none() {
-            self.wanted += 1;
-        }
-
         if version > self.newest().map(|newest| newest.version) {
             self.newest = opened.map(|opened| (node, opened));
         }
@@ -132,16 +107,11 @@ impl Quorum {
 
 #[cfg(test)]
 mod tests {
-    use mtaio_runtime::Instant;
-
     use super::super::error::ReplicaFailure;
-    use super::super::missed::{Pending, Role};
     use super::*;
     use crate::cache::codec::{EnvelopeError, Expiry, Kind, Version};
 
-    const MAJORITY: Rules = Rules { replicas: 3, needed: 2, may_read_stale: false };
-    const ONE: Rules = Rules { replicas: 3, needed: 1, may_read_stale: false };
-    const ANY: Rules = Rules { may_read_stale: true, ..ONE };
+    const MAJORITY: Rules = Rules { replicas: 3, needed: 2 };
 
     fn version(number: u8) -> Version {
         Version { nanos: number.into(), writer: 1 }
@@ -156,7 +126,7 @@ mod tests {
 
     fn error() -> ReplicaError {
         let reason = ReplicaFailure::Value(EnvelopeError::Damaged);
-        ReplicaError { node: "node".into(), reason, is_kept: false }
+        ReplicaError { node: "node".into(), reason }
     }
 
     fn failed() -> Reply {
@@ -165,7 +135,7 @@ mod tests {
 
     /// Runs a read whose nodes reply in order. It must wait for all of `replies`, and no more.
     #[track_caller]
-    fn run<const N: usize>(mut quorum: Quorum, missed: &[Missing], replies: [Reply; N]) -> Quorum {
+    fn run<const N: usize>(mut quorum: Quorum, replies: [Reply; N]) -> Quorum {
         let mut replies = replies.into_iter().enumerate();
         loop {
             match quorum.next_step() {
@@ -173,7 +143,7 @@ mod tests {
                 Step::Wait => {
                     let (node, reply) = replies.next().expect("it waits for another reply");
                     assert!(node < quorum.asked, "it waits for a node that it hasn't asked");
-                    quorum.record(node, reply, missed);
+                    quorum.record(node, reply);
                 }
                 Step::Stop => break,
             }
@@ -188,10 +158,10 @@ mod tests {
 
     #[test]
     fn a_quorum_is_asked_concurrently_and_its_newest_entry_wins() {
-        let mut quorum = Quorum::new(MAJORITY, 0);
+        let mut quorum = Quorum::new(MAJORITY);
         assert_eq!([(); 3].map(|()| quorum.next_step()), [Step::Ask, Step::Ask, Step::Wait]);
 
-        let mut quorum = run(quorum, &[], [entry(2), entry(1)]);
+        let mut quorum = run(quorum, [entry(2), entry(1)]);
         assert_eq!((quorum.asked, quorum.valid, newest(&mut quorum)), (2, 2, Some(2)));
         assert_eq!(quorum.held[..], [(1, Some(vec![1]))]);
     }
@@ -199,45 +169,20 @@ mod tests {
     #[test]
     fn the_next_node_replaces_a_damaged_reply_which_stays_for_repair() {
         let replies = [Reply::Damaged(vec![9], error()), entry(1), entry(2)];
-        let mut quorum = run(Quorum::new(MAJORITY, 0), &[], replies);
+        let mut quorum = run(Quorum::new(MAJORITY), replies);
         assert_eq!((quorum.valid, quorum.failures.len(), newest(&mut quorum)), (2, 1, Some(2)));
         assert_eq!(quorum.held[..], [(0, Some(vec![9])), (1, Some(vec![1]))]);
     }
 
     #[test]
     fn a_read_stops_once_its_quorum_is_out_of_reach() {
-        let quorum = run(Quorum::new(MAJORITY, 0), &[], [failed(), failed()]);
+        let quorum = run(Quorum::new(MAJORITY), [failed(), failed()]);
         assert_eq!((quorum.asked, quorum.valid), (3, 0));
     }
 
     #[test]
-    fn an_empty_reply_is_final_only_if_quorums_overlap() {
-        assert_eq!(run(Quorum::new(ONE, 0), &[], [Reply::Empty]).asked, 1);
-
-        let mut found = run(Quorum::new(ANY, 0), &[], [Reply::Empty, entry(1)]);
-        assert_eq!((found.asked, newest(&mut found)), (2, Some(1)));
-
-        let mut absent = run(Quorum::new(ANY, 0), &[], [Reply::Empty, failed(), Reply::Empty]);
-        assert_eq!((absent.asked, absent.valid, newest(&mut absent)), (3, 2, None));
-    }
-
-    #[test]
-    fn prefetched_replies_are_compared_beyond_the_quorum() {
-        let mut quorum = run(Quorum::new(ANY, 3), &[], [entry(1), entry(1), entry(2)]);
-        assert_eq!(newest(&mut quorum), Some(2));
-    }
-
-    #[test]
-    fn only_a_node_that_still_lacks_a_missed_value_needs_a_witness() {
-        let missed = |node, role| {
-            let since = Instant::ZERO;
-            [(node, Pending { bytes: [2].into(), version: version(2), since, role, ticket: None })]
-        };
-        let read = || Quorum::new(ONE, 0);
-
-        assert_eq!(run(read(), &missed(0, Role::Value), [entry(1), entry(2)]).asked, 2);
-        assert_eq!(run(read(), &missed(0, Role::Value), [entry(2)]).asked, 1);
-        assert_eq!(run(read(), &missed(1, Role::Value), [entry(1)]).asked, 1);
-        assert_eq!(run(read(), &missed(0, Role::Invalidation), [entry(1)]).asked, 1);
+    fn empty_replies_count_toward_the_quorum() {
+        let mut quorum = run(Quorum::new(MAJORITY), [Reply::Empty, Reply::Empty]);
+        assert_eq!((quorum.asked, quorum.valid, newest(&mut quorum)), (2, 2, None));
     }
 }

@@ -38,7 +38,6 @@ fn connect(net: &Net, count: usize) -> DistributedCache<u32, u32> {
         .namespace("mtaio")
         .replication(count)
         .default_ttl(3_600 * SECOND);
-    let builder = if count == 2 { builder.high_availability() } else { builder };
     let builder = SERVERS[..count].iter().fold(builder, add);
     builder.tags_of(|key, _| (*key == 1).then_some("one")).build(&net.host("api")).unwrap()
 }
@@ -73,30 +72,27 @@ fn removals_outlast_a_passing_rejection() {
     }
 }
 
-/// The guide's advice for a rolling restart, with the client's default backoff between reconnects.
+/// A rolling restart without gaps, with the client's default backoff between reconnects.
 #[test]
 fn new_sessions_survive_a_rolling_restart() {
-    for (count, gap) in [(2, 10 * SECOND), (3, Duration::ZERO)] {
-        Sim::explore(Explore::new().seeds(0..scaled(15)), |rt| async move {
-            let (net, servers) = start(&rt, count);
-            let writer = connect(&net, count);
-            let keys: Vec<u32> = (2..122).collect();
+    Sim::explore(Explore::new().seeds(0..scaled(15)), |rt| async move {
+        let (net, servers) = start(&rt, 3);
+        let writer = connect(&net, 3);
+        let keys: Vec<u32> = (2..122).collect();
 
-            for (number, (name, redis)) in SERVERS.iter().zip(&servers).enumerate() {
-                net.host(name).crash();
-                for key in &keys {
-                    if number == 0 {
-                        writer.insert(key, &7).await.unwrap();
-                    }
-                    rt.sleep(ms(250)).await;
+        for (number, (name, redis)) in SERVERS.iter().zip(&servers).enumerate() {
+            net.host(name).crash();
+            for key in &keys {
+                if number == 0 {
+                    writer.insert(key, &7).await.unwrap();
                 }
-                let reader = connect(&net, count);
-                assert_eq!(reader.get_many(&keys).await.unwrap(), [Some(7); 120], "{name}");
-                reader.settled().await;
-
-                redis.listen(&net.host(name).restart(), 6379).unwrap();
-                rt.sleep(gap).await;
+                rt.sleep(ms(250)).await;
             }
-        });
-    }
+            let reader = connect(&net, 3);
+            assert_eq!(reader.get_many(&keys).await.unwrap(), [Some(7); 120], "{name}");
+            reader.settled().await;
+
+            redis.listen(&net.host(name).restart(), 6379).unwrap();
+        }
+    });
 }

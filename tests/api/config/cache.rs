@@ -17,7 +17,6 @@ pub(crate) fn refuse(rt: &Sim, table: &mut Table) {
     in_process(rt, table);
     nodes(rt, table);
     distributed(rt, table);
-    quorums(rt, table);
     layered(rt, table);
 }
 
@@ -256,34 +255,6 @@ fn distributed(rt: &Sim, table: &mut Table) {
     );
 }
 
-fn quorums(rt: &Sim, table: &mut Table) {
-    let three = || shared(rt, &["ada", "bob", "eve"]).replication(3);
-    type Set = fn(Shared, usize) -> Shared;
-    let sets: [(&str, &str, Set); 2] = [
-        (
-            "cache::DistributedCacheBuilder::read_quorum",
-            "read_quorum",
-            DistributedCacheBuilder::read_quorum,
-        ),
-        (
-            "cache::DistributedCacheBuilder::write_quorum",
-            "write_quorum",
-            DistributedCacheBuilder::write_quorum,
-        ),
-    ];
-    for (of, field, set) in sets {
-        let allowed = "1 or more, and at most `replication`";
-        table.each(of, field, [0, 4, usize::MAX], allowed, |n| set(three(), n).build(rt));
-    }
-    table.refused(
-        "cache::DistributedCacheBuilder::read_quorum",
-        "read_quorum",
-        "1 beside a `write_quorum` of 2",
-        "more than `replication` together with `write_quorum`, or `allow_stale_reads`",
-        three().read_quorum(1).build(rt),
-    );
-}
-
 fn layered(rt: &Sim, table: &mut Table) {
     let remote = shared(rt, &["ada"]).build(rt).unwrap();
     let near = || LayeredCache::builder(&remote).local_ttl(Duration::from_secs(60));
@@ -346,9 +317,5 @@ fn layered(rt: &Sim, table: &mut Table) {
     let keep = "keep_near_while_unreachable";
     table.period("cache::LayeredCacheBuilder::keep_near_while_unreachable", keep, |d| {
         built(near().keep_near_while_unreachable(d))
-    });
-    let keep = "keep_writes_while_unreachable";
-    table.period("cache::LayeredCacheBuilder::keep_writes_while_unreachable", keep, |d| {
-        built(near().keep_writes_while_unreachable(d))
     });
 }

@@ -53,7 +53,7 @@ fn dropping_the_cache_logs_its_pending_removals() {
 }
 
 #[test]
-fn an_overflow_and_the_end_of_the_replays_are_logged() {
+fn an_overflow_is_logged_and_a_long_outage_discards_nothing() {
     let (lines, _) = logged(async |rt: Sim| {
         let cache = cache(&rt, node(&rt, Link::Down));
         for number in 0..10 {
@@ -63,7 +63,7 @@ fn an_overflow_and_the_end_of_the_replays_are_logged() {
     });
     let expected = [
         "removals=3 reason=\"more than 16 MiB of them were pending\"",
-        "removals=7 reason=\"the node was unavailable for the longest known TTL\"",
+        "removals=7 reason=\"the cache was dropped\"",
     ];
     assert_eq!(warnings(&lines), expected);
 }

@@ -7,33 +7,25 @@ use mtaio_sim::Sim;
 use crate::support::MINUTE;
 
 #[test]
-fn with_high_availability_a_value_returns_if_its_first_node_missed_the_removal() {
-    assert_eq!(read_after_a_lost_replay(2, 0), Some(42));
-    assert_eq!(read_after_a_lost_replay(2, 1), None);
-}
-
-#[test]
 fn with_three_replicas_a_value_stays_removed() {
     for down in 0..3 {
-        assert_eq!(read_after_a_lost_replay(3, down), None);
+        assert_eq!(read_after_a_lost_replay(down), None);
     }
 }
 
 /// Removes a key while the node at position `down` in its order is down, and stops the remover.
 /// Returns what another process reads once all nodes are up.
-fn read_after_a_lost_replay(replicas: usize, down: usize) -> Option<u32> {
+fn read_after_a_lost_replay(down: usize) -> Option<u32> {
     Sim::run(0, async |rt| {
         let node = |_| FaultNode::new(&rt, MemoryNode::new(&rt, 1 << 20)?, NodeFaults::new());
-        let nodes: Vec<_> = (0..replicas).map(node).collect::<Result<_, _>>().unwrap();
+        let nodes: Vec<_> = (0..3).map(node).collect::<Result<_, _>>().unwrap();
         let process = || {
             let builder = DistributedCache::<u32, u32>::builder().namespace("mtaio");
             let mut builder = builder.default_ttl(60 * MINUTE);
             for (number, node) in nodes.iter().enumerate() {
                 builder = builder.node(number.to_string(), node.clone());
             }
-            let builder =
-                if replicas == 2 { builder.high_availability() } else { builder.replication(3) };
-            builder.build(&rt).unwrap()
+            builder.replication(3).build(&rt).unwrap()
         };
 
         let remover = process();

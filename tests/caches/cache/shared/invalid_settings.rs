@@ -36,20 +36,6 @@ fn distributed() {
         let allowed = "expected 1 to 8, and at most the number of nodes";
         check(three().replication(0), &format!("invalid `replication`: 0, {allowed}"));
         check(three().replication(4), &format!("invalid `replication`: 4, {allowed}"));
-        let allowed = "expected 1 or more, and at most `replication`";
-        let replicated = || three().replication(3);
-        check(replicated().read_quorum(4), &format!("invalid `read_quorum`: 4, {allowed}"));
-        check(replicated().read_quorum(0), &format!("invalid `read_quorum`: 0, {allowed}"));
-        check(replicated().write_quorum(4), &format!("invalid `write_quorum`: 4, {allowed}"));
-        check(replicated().write_quorum(0), &format!("invalid `write_quorum`: 0, {allowed}"));
-        check(three().write_quorum(2), &format!("invalid `write_quorum`: 2, {allowed}"));
-        check(
-            replicated().read_quorum(1),
-            "invalid `read_quorum`: 1 beside a `write_quorum` of 2, expected more than `replication` \
-             together with `write_quorum`, or `allow_stale_reads`",
-        );
-        assert!(replicated().read_quorum(1).allow_stale_reads().build(&rt).is_ok());
-        assert!(replicated().read_quorum(1).write_quorum(3).build(&rt).is_ok());
         let allowed = "expected 1 to 64 of ASCII letters, digits, `-`, `_` and `.`";
         for name in ["a:b", "a*", "ä", &"x".repeat(65)] {
             check(three().namespace(name), &format!("invalid `namespace`: {name:?}, {allowed}"));

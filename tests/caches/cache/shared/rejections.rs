@@ -5,7 +5,7 @@ use mtaio::cache::{Link, NodeFaults};
 use mtaio_sim::Sim;
 use mtaio_test::ms;
 
-use crate::cache::shared::picky::{DENIED, Picky};
+use crate::cache::shared::picky::Picky;
 use crate::cache::shared::replays::{HOUR, REPLAY, SECOND, builder, cache, fill, values};
 
 #[test]
@@ -52,41 +52,17 @@ fn a_replay_after_a_rejection_spares_later_writes() {
 }
 
 #[test]
-fn a_missed_clear_outlasts_a_rejection_only_if_reads_are_rejected_too() {
-    for rejects_reads in [true, false] {
-        Sim::run(0, |rt| async move {
-            let nodes = [(); 2].map(|()| Picky::new(&rt)[0].clone());
-            let remover = cache(&rt, &nodes);
-            fill(&remover).await;
-            nodes[0].node.set_link(Link::Down);
-            remover.clear().await.expect("one node should be enough");
-            nodes[0].node.set_link(Link::Up);
-
-            nodes[0].deny_all(rejects_reads);
-            nodes[0].reject(DENIED);
-            rt.sleep(30 * SECOND).await;
-            nodes[0].deny_all(false);
-
-            rt.sleep(REPLAY).await;
-            let expected = (!rejects_reads).then_some(7);
-            assert_eq!(values(&cache(&rt, &nodes[..1])).await, [expected; 3]);
-            assert_eq!(remover.replayed().await.is_ok(), rejects_reads);
-        });
-    }
-}
-
-#[test]
-fn wrong_credentials_keep_the_replay_running_until_the_ttl() {
+fn wrong_credentials_keep_the_replay_running_until_they_are_corrected() {
     Sim::run(0, |rt| async move {
         let nodes = Picky::new(&rt);
         let remover = builder(&nodes).default_ttl(100 * SECOND).build(&rt).unwrap();
         nodes[0].deny_all(true);
         remover.remove(&0).await.unwrap_err();
 
-        rt.sleep(150 * SECOND).await;
+        rt.sleep(HOUR).await;
         assert_eq!(remover.stats().removals_pending, 1);
-        rt.sleep(20 * SECOND).await;
         nodes[0].deny_all(false);
+        rt.sleep(REPLAY).await;
         assert_eq!(nodes[0].calls_within(&rt, HOUR).await, 0);
         remover
     });

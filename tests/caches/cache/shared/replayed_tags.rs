@@ -1,7 +1,7 @@
 //! The replay of a tag keeps later values, resurrects no earlier ones, and ends.
 
 use futures::future::join_all;
-use mtaio::cache::{CacheNode, DistributedCache, FaultNode, Link, NodeFaults};
+use mtaio::cache::{CacheNode, DistributedCache, Link};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
 use mtaio_test::{first_seeds, in_virtual_time, ms, scaled};
@@ -86,41 +86,11 @@ fn a_pending_invalidation_never_resurrects_a_value() {
     });
 }
 
-/// First generations are ordered at random, so a later one can look older.
-#[test]
-fn a_missed_first_generation_never_resurrects_a_value() {
-    for (seed, witness) in (0..10).flat_map(|seed| [(seed, Link::Up), (seed, Link::Down)]) {
-        Sim::run(seed, |rt| async move {
-            let nodes = &three(&rt, ms(0))[..2];
-            let own = [0, 1]
-                .map(|node| FaultNode::new(&rt, nodes[node].clone(), NodeFaults::new()).unwrap());
-            let [writer, other] = [builder(&own), builder(nodes)].map(|builder| {
-                builder.high_availability().tags_of(|_, _| ["all"]).build(&rt).unwrap()
-            });
-            own[0].set_link(Link::Down);
-            writer.insert(&0, &7).await.unwrap();
-
-            other.invalidate_tag("all").await.unwrap();
-            join_all(nodes.iter().map(evict_tags)).await;
-            other.insert(&1, &8).await.unwrap();
-
-            own[0].set_link(Link::Up);
-            for link in [witness, Link::Up] {
-                own[1].set_link(link);
-                rt.sleep(REPLAY).await;
-                let values = other.get_many(&[0, 1]).await.unwrap();
-                assert_eq!(values, [None, Some(8)], "{seed}, {witness:?}");
-            }
-            other.settled().await;
-        });
-    }
-}
-
 #[test]
 fn the_replay_of_an_expired_tag_ends() {
     Sim::run(0, |rt| async move {
-        let nodes = &three(&rt, ms(2))[..2];
-        let build = || builder(nodes).high_availability().default_ttl(20 * SECOND).build(&rt);
+        let nodes = &three(&rt, ms(2));
+        let build = || builder(nodes).default_ttl(20 * SECOND).build(&rt);
         let [remover, cache] = [build().unwrap(), build().unwrap()];
         nodes[0].set_link(Link::Down);
         remover.invalidate_tag("one").await.unwrap();

@@ -6,8 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use mtaio::cache::{
-    CacheNode, DistributedCache, DistributedCacheBuilder, FaultNode, LayeredCache, Link, NodeError,
-    NodeFaults,
+    CacheNode, DistributedCache, DistributedCacheBuilder, LayeredCache, Link, NodeError, NodeFaults,
 };
 use mtaio::time::timeout;
 use mtaio::{Runtime, RuntimeExt};
@@ -35,9 +34,7 @@ pub fn builder<N: CacheNode + Clone>(nodes: &[N]) -> DistributedCacheBuilder<u32
 }
 
 pub fn cache<N: CacheNode + Clone>(rt: &impl Runtime, nodes: &[N]) -> DistributedCache<u32, u64> {
-    let builder = builder(nodes);
-    let builder = if nodes.len() == 2 { builder.high_availability() } else { builder };
-    builder.build(rt).expect("valid settings")
+    builder(nodes).build(rt).expect("valid settings")
 }
 
 pub async fn fill(cache: &DistributedCache<u32, u64>) {
@@ -71,7 +68,6 @@ in_virtual_time!(
     a_replay_spares_later_writes,
     a_deleted_row_stays_deleted_after_its_record_of_absence,
     an_old_value_that_has_spread_is_removed_from_all_replicas,
-    a_buffered_insertion_does_not_undo_a_removal,
     a_full_node_loses_removed_values,
 );
 
@@ -156,31 +152,6 @@ async fn an_old_value_that_has_spread_is_removed_from_all_replicas<R: Runtime>(r
     }
 }
 
-async fn a_buffered_insertion_does_not_undo_a_removal<R: Runtime>(rt: R) {
-    for (away, reads_early) in [(0, false), (0, true), (1, false), (1, true)] {
-        let nodes = &three(&rt, ms(0))[..2];
-        let [writer, remover] = [(); 2].map(|()| cache(&rt, nodes));
-        fill(&writer).await;
-        nodes[away].set_link(Link::Down);
-        writer.insert_many([(&0, &8), (&2, &8)]).await.expect("one node should be enough");
-        rt.sleep(SECOND).await;
-        remover.remove(&0).await.expect("one node should be enough");
-        drop(remover);
-
-        rt.sleep(ms(100_500)).await;
-        nodes[away].set_link(Link::Up);
-        if reads_early {
-            assert_eq!(writer.get(&0).await.ok(), Some(None));
-            assert_eq!(writer.get(&2).await.ok(), Some(Some(8)));
-        }
-        rt.sleep(REPLAY).await;
-        for node in 0..2 {
-            let held = alone(&rt, nodes, node).get_many(&[0, 2]).await;
-            assert_eq!(held.ok(), Some(vec![None, Some(8)]), "{away}, {reads_early}, {node}");
-        }
-    }
-}
-
 async fn a_full_node_loses_removed_values<R: Runtime>(rt: R) {
     let nodes = Picky::new(&rt);
     let [remover, reader] = [(); 2].map(|()| cache(&rt, &nodes));
@@ -254,7 +225,7 @@ fn keys_that_a_node_has_confirmed_are_not_replayed() {
 }
 
 #[test]
-fn replays_back_off_open_no_breaker_and_end_when_the_value_has_expired() {
+fn replays_back_off_open_no_breaker_and_have_no_time_limit() {
     for is_down in [true, false] {
         Sim::run(0, |rt| async move {
             let nodes = Picky::new(&rt);
@@ -270,8 +241,8 @@ fn replays_back_off_open_no_breaker_and_end_when_the_value_has_expired() {
             assert_eq!(calls, if is_down { 30 } else { 60 }, "there should be a round every 3 s");
             assert_eq!(remover.node_stats()[0].breaker, breaker);
 
-            rt.sleep(65 * SECOND).await;
-            assert_eq!(nodes[0].calls_within(&rt, HOUR).await, 0);
+            rt.sleep(HOUR).await;
+            assert_eq!(remover.stats().removals_pending, 1);
         });
     }
 }
@@ -332,29 +303,22 @@ fn an_overflow_keeps_earlier_removals_and_clears_nothing() {
 }
 
 #[test]
-fn a_failed_insertion_is_only_replayed_on_request_and_a_clear_never() {
-    for keeps_writes in [false, true] {
-        Sim::run(0, |rt| async move {
-            let nodes = &three(&rt, ms(0))[..1];
-            let [shared, reader] = [(); 2].map(|()| cache(&rt, nodes));
-            let mut writer = LayeredCache::builder(&shared).local_ttl(Duration::from_secs(60));
-            if keeps_writes {
-                writer = writer.keep_writes_while_unreachable(HOUR);
-            }
-            let writer = writer.build().unwrap();
-            fill(&shared).await;
+fn a_failed_insertion_or_clear_is_not_replayed() {
+    Sim::run(0, |rt| async move {
+        let nodes = &three(&rt, ms(0))[..1];
+        let [shared, reader] = [(); 2].map(|()| cache(&rt, nodes));
+        let writer = LayeredCache::builder(&shared).local_ttl(60 * SECOND).build().unwrap();
+        fill(&shared).await;
 
-            nodes[0].set_link(Link::Down);
-            writer.clear().await.unwrap_err();
-            assert_eq!(writer.insert(&2, &8).await.is_ok(), keeps_writes);
-            nodes[0].set_link(Link::Up);
+        nodes[0].set_link(Link::Down);
+        writer.clear().await.unwrap_err();
+        writer.insert(&2, &8).await.unwrap_err();
+        nodes[0].set_link(Link::Up);
 
-            let expected = [Some(7), Some(7), Some(if keeps_writes { 8 } else { 7 })];
-            assert_eq!(writer.get_many(&[0, 1, 2]).await.unwrap(), expected);
-            rt.sleep(REPLAY).await;
-            assert_eq!(values(&reader).await, expected);
-        });
-    }
+        assert_eq!(writer.get_many(&[0, 1, 2]).await.unwrap(), [Some(7); 3]);
+        rt.sleep(REPLAY).await;
+        assert_eq!(values(&reader).await, [Some(7); 3]);
+    });
 }
 
 #[test]
@@ -424,69 +388,22 @@ fn reading_removed_keys_does_not_open_the_breaker_of_a_read_only_node() {
 }
 
 #[test]
-fn a_value_without_a_witness_does_not_undo_a_removal() {
-    Sim::run(0, |rt| async move {
-        let nodes = &three(&rt, ms(0))[..2];
-        let own =
-            [0, 1].map(|node| FaultNode::new(&rt, nodes[node].clone(), NodeFaults::new()).unwrap());
-        let writer = cache(&rt, &own);
-        let remover = LayeredCache::builder(&cache(&rt, nodes))
-            .local_ttl(Duration::from_secs(60))
-            .build()
-            .unwrap();
-        own[0].set_link(Link::Down);
-        writer.insert_many([(&0, &8), (&2, &8)]).await.expect("one node should be enough");
-        own[1].set_link(Link::Down);
+fn removals_are_replayed_beyond_the_known_ttls() {
+    for count in 1..=3 {
+        Sim::run(0, |rt| async move {
+            let nodes = &three(&rt, ms(0))[..count];
+            let [writer, remover] = [(); 2].map(|()| cache(&rt, nodes));
+            writer.insert_with_ttl(&0, &7, 24 * HOUR).await.unwrap();
+            rt.sleep(ms(10)).await;
+            nodes[0].set_link(Link::Down);
+            assert_eq!(remover.remove(&0).await.is_ok(), count == 3);
 
-        rt.sleep(ms(10)).await;
-        remover.remove(&0).await.unwrap();
-        remover.get_or_load(&0, async || Ok::<_, ()>(None)).await.unwrap();
-        for node in &own {
-            rt.sleep(10 * SECOND).await;
-            node.set_link(Link::Up);
-        }
-
-        rt.sleep(REPLAY).await;
-        for node in 0..2 {
-            assert_eq!(values(&cache(&rt, &nodes[node..=node])).await, [None, None, Some(8)]);
-        }
-    });
-}
-
-#[test]
-fn values_that_wait_for_a_witness_cost_one_read_per_round() {
-    Sim::run(0, |rt| async move {
-        let nodes = [(); 2].map(|()| Picky::new(&rt)[0].clone());
-        let writer = cache(&rt, &nodes);
-        let keys: Vec<u32> = (2..50).collect();
-        nodes[0].node.set_link(Link::Down);
-        writer.insert_many(keys.iter().map(|key| (key, &7))).await.unwrap();
-        nodes[0].node.set_link(Link::Up);
-        nodes[1].node.set_link(Link::Down);
-
-        rt.sleep(ms(10_500)).await;
-        assert_eq!(nodes[0].calls_within(&rt, 30 * SECOND).await, 10);
-        nodes[1].node.set_link(Link::Up);
-        rt.sleep(REPLAY).await;
-        assert_eq!(cache(&rt, &nodes[..1]).get_many(&keys).await.unwrap(), [Some(7); 48]);
-    });
-}
-
-#[test]
-fn high_availability_replays_removals_beyond_the_known_ttls() {
-    Sim::run(0, |rt| async move {
-        let nodes = &three(&rt, ms(0))[..2];
-        let [writer, remover] = [(); 2].map(|()| cache(&rt, nodes));
-        writer.insert_with_ttl(&0, &7, 24 * HOUR).await.unwrap();
-        rt.sleep(ms(10)).await;
-        nodes[0].set_link(Link::Down);
-        remover.remove(&0).await.unwrap();
-
-        rt.sleep(2 * HOUR).await;
-        nodes[0].set_link(Link::Up);
-        rt.sleep(REPLAY).await;
-        assert_eq!(alone(&rt, nodes, 0).get(&0).await.unwrap(), None);
-    });
+            rt.sleep(2 * HOUR).await;
+            nodes[0].set_link(Link::Up);
+            rt.sleep(REPLAY).await;
+            assert_eq!(alone(&rt, nodes, 0).get(&0).await.unwrap(), None);
+        });
+    }
 }
 
 /// Loses the tasks that are spawned while it is set, like a runtime that is being replaced.

@@ -123,28 +123,22 @@ fn later_removals_neither_delay_it_nor_fail_it() {
 
 #[test]
 fn it_keeps_waiting_if_a_later_call_supersedes_the_pending_one() {
-    for is_clear in [false, true] {
-        Sim::run(0, |rt| async move {
-            let nodes = &three(&rt, ms(0))[..2];
-            let remover = cache(&rt, nodes);
-            let remove = async || match is_clear {
-                true => remover.clear().await.unwrap(),
-                false => remover.remove(&0).await.unwrap(),
-            };
-            fill(&remover).await;
-            nodes[0].set_link(Link::Down);
-            remove().await;
+    Sim::run(0, |rt| async move {
+        let nodes = &three(&rt, ms(0));
+        let remover = cache(&rt, nodes);
+        fill(&remover).await;
+        nodes[0].set_link(Link::Down);
+        remover.remove(&0).await.unwrap();
 
-            let mut replayed = pin!(remover.replayed());
-            assert!(poll_once(&mut replayed).await.is_pending());
-            remove().await;
-            timeout(&rt, 10 * SECOND, &mut replayed).await.unwrap_err();
+        let mut replayed = pin!(remover.replayed());
+        assert!(poll_once(&mut replayed).await.is_pending());
+        remover.remove(&0).await.unwrap();
+        timeout(&rt, 10 * SECOND, &mut replayed).await.unwrap_err();
 
-            nodes[0].set_link(Link::Up);
-            replayed.await.unwrap();
-            assert_eq!(alone(&rt, nodes, 0).get(&0).await.unwrap(), None);
-        });
-    }
+        nodes[0].set_link(Link::Up);
+        replayed.await.unwrap();
+        assert_eq!(alone(&rt, nodes, 0).get(&0).await.unwrap(), None);
+    });
 }
 
 #[test]
@@ -193,9 +187,9 @@ fn a_discard_whose_old_value_has_expired_does_not_fail_a_shutdown() {
 }
 
 #[test]
-fn an_outage_beyond_the_ttl_fails_it_and_shows_in_the_metrics() {
+fn a_discard_fails_it_and_shows_in_the_metrics() {
     Sim::run(0, |rt| async move {
-        let nodes = &three(&rt, ms(0))[..1];
+        let nodes = &Picky::new(&rt);
         let remover = builder(nodes).default_ttl(SECOND).keep_removals(SECOND).build(&rt).unwrap();
         let registry = Registry::new();
         let watched = remover.clone();
@@ -209,52 +203,43 @@ fn an_outage_beyond_the_ttl_fails_it_and_shows_in_the_metrics() {
             })
         };
 
-        nodes[0].set_link(Link::Down);
+        nodes[0].reject(DENIED);
         remover.remove_many(&[0, 2]).await.unwrap_err();
         assert_eq!(metrics(), ["2", "0"]);
         assert!(matches!(remover.replayed().await, Err(ReplayError::Discarded { .. })));
         assert_eq!(metrics(), ["0", "2"]);
+
+        rt.sleep(3 * SECOND).await;
         assert_eq!(remover.replayed().await, Ok(()), "the old values have expired");
     });
 }
 
 #[test]
-fn an_overflow_of_removals_fails_it_unless_the_node_is_cleared_instead() {
-    for is_cleared in [false, true] {
-        Sim::run(0, |rt| async move {
-            let nodes = three(&rt, ms(0));
-            let first = || {
-                DistributedCache::<String, u64>::builder()
-                    .namespace("mtaio")
-                    .node("ada", nodes[0].clone())
-            };
-            let remover = match is_cleared {
-                true => first().node("bob", nodes[1].clone()).high_availability(),
-                false => first(),
-            };
-            let remover = remover.build(&rt).unwrap();
-            let key = "removed".to_owned();
-            remover.insert(&key, &7).await.unwrap();
-            nodes[0].set_link(Link::Down);
-            drop(remover.remove(&key).await);
+fn an_overflow_of_removals_fails_it() {
+    Sim::run(0, |rt| async move {
+        let [node, ..] = three(&rt, ms(0));
+        let builder = || DistributedCache::<String, u64>::builder().namespace("mtaio");
+        let build = || builder().node("ada", node.clone()).build(&rt).unwrap();
+        let remover = build();
+        let key = "removed".to_owned();
+        remover.insert(&key, &7).await.unwrap();
+        node.set_link(Link::Down);
+        remover.remove(&key).await.unwrap_err();
 
-            let mut earlier = pin!(remover.replayed());
-            assert!(poll_once(&mut earlier).await.is_pending());
-            nodes[1].set_link(Link::Down);
-            for number in 0..8 {
-                remover.remove(&number.to_string().repeat(1 << 20)).await.unwrap_err();
-            }
-            let stats = remover.stats();
-            let expected = if is_cleared { (2, 0) } else { (8, 1) };
-            assert_eq!((stats.removals_pending, stats.removals_discarded), expected);
-            timeout(&rt, SECOND / 2, &mut earlier).await.unwrap_err();
+        let mut earlier = pin!(remover.replayed());
+        assert!(poll_once(&mut earlier).await.is_pending());
+        for number in 0..8 {
+            remover.remove(&number.to_string().repeat(1 << 20)).await.unwrap_err();
+        }
+        let stats = remover.stats();
+        assert_eq!((stats.removals_pending, stats.removals_discarded), (8, 1));
+        timeout(&rt, SECOND / 2, &mut earlier).await.unwrap_err();
 
-            nodes.iter().for_each(|node| node.set_link(Link::Up));
-            assert_eq!(earlier.await, Ok(()));
-            assert_eq!(first().build(&rt).unwrap().get(&key).await.unwrap(), None);
-            assert_eq!(remover.replayed().await.is_ok(), is_cleared);
-        });
-    }
+        node.set_link(Link::Up);
+        assert_eq!(earlier.await, Ok(()));
+        assert_eq!(build().get(&key).await.unwrap(), None);
+        assert!(remover.replayed().await.is_err());
+    });
 }
 
 fn it_ends_when_the_runtime_is_gone<H: Host>() {

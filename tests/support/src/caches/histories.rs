@@ -44,23 +44,25 @@ pub struct Condition {
 #[derive(Clone, Copy, Debug)]
 pub enum Layout {
     Sharded(usize),
-    HighAvailability(usize),
-    Majority,
+    /// Each key is on `copies` of the `nodes`.
+    Replicated {
+        nodes: usize,
+        copies: usize,
+    },
 }
 
 pub const LAYOUTS: [Layout; 5] = [
     Layout::Sharded(1),
     Layout::Sharded(2),
-    Layout::HighAvailability(2),
-    Layout::HighAvailability(3),
-    Layout::Majority,
+    Layout::Replicated { nodes: 2, copies: 2 },
+    Layout::Replicated { nodes: 3, copies: 2 },
+    Layout::Replicated { nodes: 3, copies: 3 },
 ];
 
 impl Layout {
     pub const fn nodes(self) -> usize {
         match self {
-            Self::Sharded(nodes) | Self::HighAvailability(nodes) => nodes,
-            Self::Majority => 3,
+            Self::Sharded(nodes) | Self::Replicated { nodes, .. } => nodes,
         }
     }
 }
@@ -168,8 +170,7 @@ fn instance(
     }
     shared = match layout {
         Layout::Sharded(_) => shared,
-        Layout::HighAvailability(_) => shared.high_availability(),
-        Layout::Majority => shared.replication(3),
+        Layout::Replicated { copies, .. } => shared.replication(copies),
     };
     if follows_guide {
         shared = shared.namespace("users").default_ttl(Duration::from_secs(3_600));

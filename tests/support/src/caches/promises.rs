@@ -317,16 +317,17 @@ async fn an_expired_value_is_served_while_it_is_reloaded(setup: &Setup<'_>) -> R
 async fn an_outage_is_bridged_by_the_near_cache(setup: &Setup<'_>) -> Result {
     let [_, b] = setup.instances(HOUR, |near| near)?;
     let node = FaultNode::new(setup.rt, setup.node(0), NodeFaults::new())?;
-    let a = setup.near(0, setup.shared(node.clone()))?;
-    let a = a.keep_near_while_unreachable(HOUR).keep_writes_while_unreachable(HOUR).build()?;
+    let a = setup.near(0, setup.shared(node.clone()))?.keep_near_while_unreachable(HOUR).build()?;
+    b.insert(&2, &3).await?;
+    setup.propagate().await?;
 
     node.set_link(Link::Down);
     a.get_or_load(&0, || found(1)).await?;
-    a.insert(&2, &3).await?;
-    assert_eq!(a.get_many(&[0, 2]).await?, [Some(1), Some(3)]);
+    assert!(a.remove(&2).await.is_err());
+    assert_eq!(a.get(&0).await?, Some(1));
 
     node.set_link(Link::Up);
-    setup.until("the write is replayed", async || Ok(b.get(&2).await? == Some(3))).await
+    setup.until("the removal is replayed", async || Ok(b.get(&2).await?.is_none())).await
 }
 
 async fn a_silent_node_is_bypassed(setup: &Setup<'_>) -> Result {
