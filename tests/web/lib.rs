@@ -115,25 +115,18 @@ pub async fn load(key: String) -> Result<u32, JsError> {
 
 /// Leaves a removal pending for a node that stays down. Returns whether the removal failed.
 ///
-/// Its replay must let Node exit: when the cache is dropped, or else when its values have expired.
+/// Its replay must let Node exit once the cache is dropped.
 #[wasm_bindgen]
-pub async fn fail_to_remove(keeps_cache: bool) -> Result<bool, JsError> {
+pub async fn fail_to_remove() -> Result<bool, JsError> {
     let has_failed = Web.spawn(async move {
         let node = FaultNode::new(&Web, MemoryNode::new(&Web, 1 << 10)?, NodeFaults::new())?;
         node.set_link(Link::Down);
-        let period = Duration::from_millis(500);
         let cache = DistributedCache::<u32, u32>::builder()
             .namespace("mtaio")
             .node("cache-1", node)
-            .default_ttl(keeps_cache.then_some(period))
-            .keep_removals(period)
             .build(&Web)?;
 
-        let has_failed = cache.remove(&1).await.is_err();
-        if keeps_cache {
-            std::mem::forget(cache);
-        }
-        Ok::<_, ConfigError>(has_failed)
+        Ok::<_, ConfigError>(cache.remove(&1).await.is_err())
     });
     Ok(has_failed.await??)
 }

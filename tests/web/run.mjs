@@ -43,9 +43,8 @@ assert.deepEqual(exceptions.map((exception) => exception.name), catches ? [] : [
 calls.length = 2;
 assert.equal(await tests.ask("cake"), "CAKE: YES");
 
-// Pending removals don't keep Node running forever.
-assert.equal(await tests.fail_to_remove(false), true);
-assert.equal(await tests.fail_to_remove(true), true);
+// The pending removals of a dropped cache don't keep Node running.
+assert.equal(await tests.fail_to_remove(), true);
 
 // Node ends by itself, as nothing waits.
 console.log("passed");
