@@ -16,6 +16,9 @@ use crate::cache::CacheStats;
 /// The per-record overhead, in bytes.
 const OVERHEAD: usize = 128;
 
+/// The maximum number of expired records that one write removes, while it holds the node's lock.
+const MAX_EXPIRED_PER_WRITE: usize = 100;
+
 type Bytes = Arc<[u8]>;
 
 pub(super) struct Records {
@@ -77,7 +80,10 @@ impl Records {
         let owner = &write.key[..write.owner_len];
         let held = self.owners.get(owner).map_or(size, |held| held + size);
         let free = self.capacity.saturating_sub(self.kept_bytes + size);
-        if is_new && held > free {
+        // While expired records remain, `held` and `free` still count them, and each write frees
+        // more records than it adds.
+        let is_reclaiming = free > 0 && self.first_expired(now).is_some();
+        if is_new && held > free && !is_reclaiming {
             return Err(NodeError::full(format!(
                 "one user's keys would take {held} bytes, and leave only {free} for other users: \
                  raise the node's capacity, or keep the keys for less time"
@@ -136,9 +142,15 @@ impl Records {
     }
 
     fn remove_expired(&mut self, now: Instant) {
-        while let Some((_, key)) = self.by_expiry.first().filter(|(at, _)| *at <= now).cloned() {
+        for _ in 0..MAX_EXPIRED_PER_WRITE {
+            let Some(key) = self.first_expired(now) else { return };
             self.remove(&key);
         }
+    }
+
+    fn first_expired(&self, now: Instant) -> Option<Bytes> {
+        let (expires_at, key) = self.by_expiry.first()?;
+        (*expires_at <= now).then(|| Arc::clone(key))
     }
 
     fn make_room(&mut self) {

@@ -1,5 +1,7 @@
 //! A `MemoryNode` that is full.
 
+use mtaio_http::server::peer_network;
+
 use super::*;
 
 const CAPACITY: usize = 100_000;
@@ -75,7 +77,54 @@ fn a_user_with_too_many_keys_is_rejected_alone_until_they_expire() {
         assert_eq!(orders.count(), accepted + 100);
 
         rt.sleep(seconds(24 * 60 * 60)).await;
-        assert!(ask(&service, post_as("bob", 999, "book")).await.starts_with("201"));
-        assert_eq!(node.stats().len, 1);
+        for key in 998..1_000 {
+            assert!(ask(&service, post_as("bob", key, "book")).await.starts_with("201"));
+        }
+        assert_eq!(node.stats().len, 2);
+    });
+}
+
+#[test]
+fn a_write_expires_at_most_100_records_and_the_rest_cause_no_503() {
+    Sim::run(0, |rt| async move {
+        let node = MemoryNode::new(&rt, 10 * CAPACITY).unwrap();
+        let service = Orders::new(&rt).under(&IdempotencyLayer::new(&rt, node.clone(), user));
+        for name in ["ada", "eve", "bob"] {
+            let mut key = 0;
+            while ask(&service, post_as(name, key, "book")).await != "503" {
+                key += 1;
+            }
+        }
+        let expired = node.stats().len;
+        rt.sleep(seconds(24 * 60 * 60)).await;
+
+        // A request writes its claim and its response.
+        assert!(ask(&service, post_as("ada", 9_999, "book")).await.starts_with("201"));
+        assert_eq!(node.stats().len, expired - 200 + 1);
+        assert!(node.stats().weight <= 10 * CAPACITY as u64);
+    });
+}
+
+/// As in the layer's documentation.
+#[test]
+fn a_guest_that_is_named_by_its_address_locks_out_no_other_guest() {
+    type Peer = axum::extract::ConnectInfo<std::net::SocketAddr>;
+
+    Sim::run(0, |rt| async move {
+        let guest = |request: &Parts| Some(peer_network::<Peer>(request)?.to_string());
+        let node = MemoryNode::new(&rt, CAPACITY).unwrap();
+        let service = Orders::new(&rt).under(&IdempotencyLayer::new(&rt, node, guest));
+        let order = async |address: &str, key| {
+            let mut request = post_as("", key, "book");
+            let peer: Peer = axum::extract::ConnectInfo(address.parse().unwrap());
+            request.extensions_mut().insert(peer);
+            ask(&service, request).await
+        };
+
+        for key in 0..1_000 {
+            order(&format!("[2001:db8::{key}]:{key}"), key).await;
+        }
+        assert_eq!(order("[2001:db8::1]:80", 1_000).await, "503");
+        assert!(order("192.0.2.1:80", 0).await.starts_with("201"));
     });
 }
