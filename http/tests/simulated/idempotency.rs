@@ -6,6 +6,8 @@ mod nodes;
 mod pressure;
 mod records;
 mod replays;
+#[cfg(feature = "axum")]
+mod routers;
 #[cfg(feature = "tracing")]
 mod warnings;
 
@@ -376,9 +378,9 @@ fn an_answer_without_an_end_is_passed_on() {
     }
 }
 
-/// As in the guide. Inside `nest`, both requests have the path `/`.
+/// Inside `nest`, both requests have the path `/`.
 #[test]
-fn nested_routers_tell_their_paths_apart() {
+fn a_user_function_can_scope_keys_by_the_original_path() {
     fn user(request: &Parts) -> Option<String> {
         let OriginalUri(uri) = request.extensions.get()?;
         Some(format!("ada {}", uri.path()))

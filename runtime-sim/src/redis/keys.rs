@@ -13,7 +13,7 @@ pub(super) fn call(data: &mut Data, name: &[u8], arguments: &[&[u8]]) -> Option<
             let micros = data.time.subsec_micros().into();
             Ok(Reply::Array(vec![text(data.time.as_secs()), text(micros)]))
         }
-        (b"INFO", [section]) if section.eq_ignore_ascii_case(b"memory") => {
+        (b"INFO", sections) if sections.iter().all(|name| name.eq_ignore_ascii_case(b"memory")) => {
             Ok(Reply::Bulk(b"# Memory\r\nmaxmemory:0\r\nmaxmemory_policy:noeviction\r\n".into()))
         }
         (b"DEL" | b"UNLINK", [_, ..]) => {

@@ -33,7 +33,7 @@
 //! | sorted sets | `ZADD`, `ZINCRBY`, `ZREM`, `ZREMRANGEBYSCORE`, `ZRANGE` without `BYLEX`, `ZRANGEBYSCORE`, `ZRANGEBYLEX`, `ZRANK`, `ZSCORE`, `ZCARD`, `ZCOUNT`, `ZPOPMIN`, `ZPOPMAX` |
 //! | streams | `XADD`, `XDEL`, `XTRIM`, `XLEN`, `XRANGE`, `XREVRANGE`, `XGROUP`, `XREADGROUP` (including `BLOCK`), `XACK`, `XPENDING`, `XCLAIM`, `XAUTOCLAIM` |
 //! | channels | `PUBLISH`, `SUBSCRIBE`, `UNSUBSCRIBE` |
-//! | server | `TIME`, which reads the wall clock; `INFO memory`, which says that no key is evicted |
+//! | server | `TIME`, which reads the wall clock; `INFO` and `INFO memory`, which say only that no key is evicted |
 //! | connections | `PING`, `ECHO`, `HELLO`, `AUTH`, `SELECT 0`, `CLIENT` with `ID`, `INFO`, `SETNAME`, `SETINFO`, `KILL ID` and `TRACKING` with `BCAST` |
 //! | scripts | `EVAL`, `EVALSHA`, `SCRIPT` with `LOAD`, `EXISTS` and `FLUSH` |
 //!

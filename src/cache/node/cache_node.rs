@@ -121,8 +121,8 @@ pub trait CacheNode: Send + Sync + 'static {
 
     /// Asks the server of `key` whether it may evict [records](Self::insert_record).
     #[doc(hidden)]
-    fn record_risk<'a>(&'a self, _key: &'a [u8]) -> NodeFuture<'a, EvictionRisk> {
-        Box::pin(async { Ok(EvictionRisk::Impossible) })
+    fn record_risk<'a>(&'a self, _key: &'a [u8]) -> NodeFuture<'a, EvictionReport> {
+        Box::pin(async { Ok(EvictionRisk::Impossible.into()) })
     }
 
     /// Returns whether [`insert_if`](Self::insert_if) is atomic across all clients.
@@ -204,16 +204,36 @@ impl NodeWrite<'_> {
     }
 }
 
-/// Whether a server deletes keys early when its memory is full.
+/// Whether a server deletes keys early when its memory is full, from the lowest risk to the highest.
 #[doc(hidden)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum EvictionRisk {
-    None,
-    Evicts,
-    /// The server doesn't reveal its policy, usually because the user may not run `INFO`.
-    Unknown,
     /// The store has no such setting, so one check is enough.
     Impossible,
+    None,
+    /// The server replies to `INFO` without its policy.
+    Hidden,
+    /// The user may not run `INFO`.
+    Denied,
+    Evicts,
+}
+
+/// The result of asking a server about eviction.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct EvictionReport {
+    pub risk: EvictionRisk,
+    /// Whether the policy may evict keys, and the memory is nearly full.
+    pub evicts_soon: bool,
+    pub evicted_keys: u64,
+    /// Identifies the process that has counted `evicted_keys`. Each shard has its own count.
+    pub process: u64,
+}
+
+impl From<EvictionRisk> for EvictionReport {
+    fn from(risk: EvictionRisk) -> Self {
+        Self { risk, evicts_soon: false, evicted_keys: 0, process: 0 }
+    }
 }
 
 /// The arguments of [`CacheNode::insert_record`].
@@ -304,7 +324,7 @@ impl<N: CacheNode + ?Sized> CacheNode for Arc<N> {
         N::has_atomic_insert_if(self)
     }
 
-    fn record_risk<'a>(&'a self, key: &'a [u8]) -> NodeFuture<'a, EvictionRisk> {
+    fn record_risk<'a>(&'a self, key: &'a [u8]) -> NodeFuture<'a, EvictionReport> {
         N::record_risk(self, key)
     }
 }

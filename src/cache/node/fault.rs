@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use mtaio_runtime::{DynRuntime, Runtime, RuntimeExt};
 
-use super::cache_node::{CacheNode, EvictionRisk, NodeFuture, NodeWrite, pass_calls};
+use super::cache_node::{CacheNode, EvictionReport, NodeFuture, NodeWrite, pass_calls};
 use super::error::NodeError;
 use crate::config::{ConfigError, MAX_DURATION, check};
 use crate::macros::{clone_fields, debug_shows};
@@ -185,7 +185,7 @@ impl<N: CacheNode> CacheNode for FaultNode<N> {
         self.0.node.has_atomic_insert_if()
     }
 
-    fn record_risk<'a>(&'a self, key: &'a [u8]) -> NodeFuture<'a, EvictionRisk> {
+    fn record_risk<'a>(&'a self, key: &'a [u8]) -> NodeFuture<'a, EvictionReport> {
         self.0.node.record_risk(key)
     }
 }

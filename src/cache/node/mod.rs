@@ -7,7 +7,9 @@ mod invalidation;
 mod memory;
 mod records;
 
-pub use self::cache_node::{CacheNode, EvictionRisk, NodeFuture, NodeWrite, RecordWrite};
+pub use self::cache_node::{
+    CacheNode, EvictionReport, EvictionRisk, NodeFuture, NodeWrite, RecordWrite,
+};
 pub use self::error::NodeError;
 pub use self::fault::{FaultNode, FaultNodeStats, Link, NodeFaults};
 pub use self::invalidation::{Invalidation, Invalidations, Invalidator};

@@ -6,6 +6,7 @@ mod busy_shard;
 mod caches;
 #[path = "../../../store-redis/tests/common/mod.rs"]
 mod common;
+mod eviction;
 mod filled;
 mod leaving_callers;
 #[cfg(target_os = "linux")]

@@ -15,15 +15,12 @@ use crate::permissions::documented_permissions;
 
 on_tokio_and_smol!(a_key_prefix_applies_to_everything, a_hidden_eviction_policy_needs_attention);
 
-/// Uses every component once, and returns the problems reported afterwards.
+/// Uses every component that has stats once, and returns the problems reported afterwards.
 async fn use_everything(on: &On, node: &mtaio_redis::RedisNode) -> Vec<String> {
     let (rt, registry) = (&on.rt, Registry::new());
     let lease = Lease::builder(node, "work").timeout(PATIENCE).build(rt).expect("valid settings");
     lease.run(async |_fence| ()).await.expect("the ACL should allow the call");
     registry.watch("lease", move || lease.stats()).expect("`watch` should succeed");
-
-    let once = Once::builder(node, "reports").timeout(PATIENCE).build(rt).expect("valid settings");
-    assert!(once.claim("monday").await.expect("the ACL should allow the call").is_some());
 
     let rate =
         SharedRateLimiter::builder(node, "calls", Rate::per_minute(1).expect("valid rate"), 1);
@@ -63,6 +60,9 @@ async fn a_key_prefix_applies_to_everything(on: On) {
     let builder = patient(server.endpoint().with_login("app", "pw")).key_prefix("app:");
     let node = on.build(builder.track("users:"));
     assert_eq!(use_everything(&on, &node).await, [""; 0]);
+    let once = Once::builder(&node, "reports").timeout(PATIENCE);
+    let once = once.build(&on.rt).expect("valid settings");
+    assert!(once.claim("monday").await.expect("the ACL should allow the call").is_some());
     let keys = "app:mtaio:lease:work app:mtaio:once:reports|monday app:mtaio:rate:calls";
     assert_eq!(server.say(&format!("EXISTS {keys}")), ":3");
 

@@ -12,6 +12,8 @@ mod calls;
 mod compare_and_set;
 mod connect;
 mod deployments;
+#[cfg(all(feature = "jobs", feature = "streams", feature = "tracing"))]
+mod eviction;
 mod failover;
 mod failures;
 mod faults;

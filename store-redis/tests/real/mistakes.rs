@@ -36,7 +36,8 @@ fn check(cell: Cell) -> Result<(), String> {
     let runtime = runtime.expect("the runtime should start");
     let rt = Tokio::new(runtime.handle().clone()).expect("timers should be enabled");
 
-    let server = Real { on: On::new(&rt, connect_by_tokio), server: redis::Server::start() };
+    let server = redis::Server::start_with(&["--appendonly yes", "--appendfsync no"]);
+    let server = Real { on: On::new(&rt, connect_by_tokio), server };
     runtime.block_on(cell.check(&server))
 }
 

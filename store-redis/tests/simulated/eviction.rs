@@ -59,6 +59,8 @@ struct Server {
     policy: Arc<AtomicI64>,
     /// The checks that the server has run.
     checks: Arc<AtomicUsize>,
+    /// Those of them that were for a claim.
+    claim_checks: Arc<AtomicUsize>,
     /// The checks that were started through this type's `ScriptNode`.
     attempted_checks: Arc<AtomicUsize>,
     do_checks_hang: Arc<AtomicBool>,
@@ -75,8 +77,12 @@ impl Server {
         let checks = Arc::<AtomicUsize>::default();
         let current = Arc::clone(&policy);
         let counter = Arc::clone(&checks);
-        redis.script(CHECK, "any hash", move |_| {
+        let claim_checks = Arc::<AtomicUsize>::default();
+        let claim_counter = Arc::clone(&claim_checks);
+        redis.script(CHECK, "any hash", move |call| {
             counter.fetch_add(1, Ordering::Relaxed);
+            let is_for_claim = call.keys()[0].starts_with(b"mtaio:once:");
+            claim_counter.fetch_add(usize::from(is_for_claim), Ordering::Relaxed);
             Reply::Array(vec![Reply::Integer(current.load(Ordering::Relaxed))])
         });
 
@@ -88,6 +94,7 @@ impl Server {
             node,
             policy,
             checks,
+            claim_checks,
             attempted_checks: Arc::default(),
             do_checks_hang: Arc::default(),
         }
@@ -270,10 +277,13 @@ fn a_denied_check_keeps_the_last_result_and_is_the_last_check() {
             let before = (service.problems(), service.warnings());
 
             service.server.switch_to(DENIED).await;
-            let checks = service.server.checks.load(Ordering::Relaxed);
+            // A claim fails and asks again, so that a new permission applies immediately.
+            let Server { checks, claim_checks, .. } = &service.server;
+            let others = || checks.load(Ordering::Relaxed) - claim_checks.load(Ordering::Relaxed);
+            let checks = others();
             service.server.switch_to(DENIED).await;
 
-            assert_eq!(service.server.checks.load(Ordering::Relaxed), checks);
+            assert_eq!(others(), checks);
             assert_eq!((service.problems(), service.warnings()), before);
             assert_eq!(service.raised_gauges(), gauges);
         });

@@ -131,7 +131,7 @@ fn two_layers_with_the_same_user_reject_every_request() {
 #[test]
 fn another_fingerprint_rejects_the_retry_of_a_request_that_has_succeeded() {
     let configure =
-        |layer: IdempotencyLayer| layer.fingerprint(|_, body| body.to_ascii_uppercase());
+        |layer: IdempotencyLayer| layer.fingerprint(|_, body| (None, body.to_ascii_uppercase()));
     let outcome = deploy(&[OLD, Api { configure, ..OLD }]);
 
     outcome.assert_has(Fault::Unexpected, "422");

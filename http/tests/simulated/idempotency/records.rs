@@ -54,3 +54,25 @@ fn records_are_written_with_the_same_bytes() {
         assert_eq!(node.get(KEY).await.unwrap(), Some(record(2, RESPONSE)));
     });
 }
+
+#[test]
+fn a_custom_fingerprint_hashes_the_query_a_line_break_and_the_body() {
+    /// The SHA-256 of `POST\0/orders\0to=ada\nbook`.
+    const CUSTOM: &[u8] = b"\
+        \x4b\x69\xfc\xca\x2d\x1e\x33\x6d\x7d\xbe\x65\xa9\x8a\x48\xcb\x55\
+        \xa3\x9e\x31\x4d\xdd\x5a\xf1\x42\xa9\xc9\xfd\x92\x07\xff\xad\x61";
+
+    Sim::run(0, |rt| async move {
+        let node = MemoryNode::new(&rt, 1 << 20).unwrap();
+        node.insert(KEY, &[&[1, 2], CUSTOM, RESPONSE].concat(), None).await.unwrap();
+        let layer = IdempotencyLayer::new(&rt, node, user)
+            .fingerprint(|head, body| (head.uri.query().map(str::to_owned), body.to_vec()));
+        let service = Orders::new(&rt).under(&layer);
+
+        for (uri, expected) in [("/orders?to=ada", "201 /1 order 1"), ("/orders?to=bob", "422")] {
+            let mut request = post("a", "book");
+            *request.uri_mut() = uri.parse().unwrap();
+            assert_eq!(ask(&service, request).await, expected);
+        }
+    });
+}

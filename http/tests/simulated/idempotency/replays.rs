@@ -89,8 +89,9 @@ fn cookies_are_neither_stored_nor_replayed() {
 #[test]
 fn a_custom_fingerprint_decides_what_counts_as_the_same_request() {
     Sim::run(0, |rt| async move {
-        let first_word =
-            |_: &Parts, body: &[u8]| body.split(|&byte| byte == b' ').next().unwrap().to_vec();
+        let first_word = |_: &Parts, body: &[u8]| {
+            (None, body.split(|&byte| byte == b' ').next().unwrap().to_vec())
+        };
         let service = echoing(&layer(&rt).fingerprint(first_word));
         for (uri, body, expected) in [
             ("/orders", "book --boundary1", "201"),
@@ -108,5 +109,22 @@ fn a_custom_fingerprint_decides_what_counts_as_the_same_request() {
             };
             assert_eq!(format!("{}{mark}", response.status().as_str()), expected, "{uri} {body}");
         }
+    });
+}
+
+#[test]
+fn only_the_401_has_a_challenge() {
+    Sim::run(0, |rt| async move {
+        let service = echoing(&layer(&rt));
+        let mut guest = post("a", "book");
+        guest.headers_mut().remove("user");
+
+        let response = service.clone().oneshot(guest).await.unwrap();
+        assert_eq!(response.status(), 401);
+        assert_eq!(response.headers()["www-authenticate"], "Bearer");
+
+        let response = service.oneshot(post("a b", "book")).await.unwrap();
+        assert_eq!(response.status(), 400);
+        assert!(!response.headers().contains_key("www-authenticate"));
     });
 }

@@ -16,7 +16,7 @@ pub(super) fn find(sha1: &str) -> Option<BuiltIn> {
         "28124e460b307b61fe510481a771bd16c40071da" => Some(share_permits),
         "22cf022ded3809dd97d1828e92b462620b77880c" => Some(lowest_settings),
         "b666a33a63f17236561c5cddc01a5888f523db9d" => Some(hold),
-        "eb22ef104a1857a32cd8ef83b92f8e9432e27c8c" => Some(may_evict),
+        "a88165e02fab3c28ae560d79187ce453a8ff1249" => Some(may_evict),
         _ => None,
     }
 }
@@ -349,9 +349,9 @@ fn hold(call: &mut ScriptCall<'_>) -> Reply {
     reply(fence, ends - now)
 }
 
-/// Reports that the server evicts no keys.
+/// Reports that the server loses no keys.
 fn may_evict(_: &mut ScriptCall<'_>) -> Reply {
-    Reply::Array(vec![Reply::Integer(0)])
+    Reply::Array(vec![Reply::Integer(0); 5])
 }
 
 fn numbers<'a, const N: usize>(words: impl Iterator<Item = &'a [u8]>) -> Option<[f64; N]> {
