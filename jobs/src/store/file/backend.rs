@@ -1,11 +1,13 @@
-use std::io::{self, ErrorKind};
-use std::sync::Arc;
+use std::io;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, Mutex};
 
 use redb::{BackendError, StorageBackend};
 
 use super::disk::{BLOCK, Disk, RESERVE, is_out_of_space};
+use super::held::{Change, HeldWrites};
+use crate::sync::lock;
 
 /// The data file as redb sees it. It draws on the reserve when the disk is full.
 ///
@@ -14,7 +16,7 @@ use super::disk::{BLOCK, Disk, RESERVE, is_out_of_space};
 #[derive(Clone, Debug)]
 pub(super) struct Backend(Arc<Inner>);
 
-/// Only one thread uses this at a time. The fields are atomic because redb requires `Sync`.
+/// Only one thread uses this at a time. The fields are synchronized because redb requires `Sync`.
 #[derive(Debug)]
 struct Inner {
     file: Box<dyn StorageBackend>,
@@ -25,8 +27,13 @@ struct Inner {
     ran_out_of_space: AtomicBool,
     /// A sync failed, so the page cache may hold writes that will never reach the disk.
     needs_rewrite: AtomicBool,
-    is_read_only: AtomicBool,
+    /// The writes that a [`Hold`] keeps from the file.
+    held: Mutex<Option<HeldWrites>>,
 }
+
+/// Keeps all writes in memory while it exists. Dropping it discards them.
+#[must_use]
+pub(super) struct Hold<'a>(&'a Backend);
 
 impl Backend {
     pub(super) fn new(file: Box<dyn StorageBackend>, disk: &Arc<dyn Disk>) -> Self {
@@ -36,7 +43,7 @@ impl Backend {
             reserve_floor: AtomicU64::new(0),
             ran_out_of_space: AtomicBool::new(false),
             needs_rewrite: AtomicBool::new(false),
-            is_read_only: AtomicBool::new(false),
+            held: Mutex::new(None),
         }))
     }
 
@@ -53,8 +60,14 @@ impl Backend {
         self.0.ran_out_of_space.store(false, Relaxed);
     }
 
-    pub(super) fn set_read_only(&self, is_read_only: bool) {
-        self.0.is_read_only.store(is_read_only, Relaxed);
+    pub(super) fn hold_writes(&self) -> Hold<'_> {
+        *lock(&self.0.held) = Some(HeldWrites::default());
+        Hold(self)
+    }
+
+    /// Keeps a change in memory if writes are held. Returns whether they are.
+    fn try_hold(&self, change: impl FnOnce() -> Change) -> bool {
+        lock(&self.0.held).as_mut().map(|held| held.push(change())).is_some()
     }
 
     /// Makes the file's current contents durable. redb's repair assumes that everything it reads, including the file's
@@ -81,9 +94,6 @@ impl Backend {
         len: usize,
         write: impl Fn() -> Result<(), BackendError>,
     ) -> io::Result<()> {
-        if self.0.is_read_only.load(Relaxed) {
-            return Err(ErrorKind::PermissionDenied.into());
-        }
         let mut step = len.max(1).next_multiple_of(BLOCK) as u64;
         loop {
             match write().map_err(io::Error::from) {
@@ -109,14 +119,24 @@ impl Backend {
 
 impl StorageBackend for Backend {
     fn len(&self) -> Result<u64, BackendError> {
-        self.0.file.len()
+        match &*lock(&self.0.held) {
+            Some(held) => held.len(&*self.0.file),
+            None => self.0.file.len(),
+        }
     }
 
     fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
-        self.0.file.read(offset, out)
+        match &*lock(&self.0.held) {
+            Some(held) => held.read(&*self.0.file, offset, out),
+            None => self.0.file.read(offset, out),
+        }
     }
 
     fn set_len(&self, len: u64) -> Result<(), BackendError> {
+        if self.try_hold(|| Change::SetLen(len)) {
+            return Ok(());
+        }
+
         let grows = len > self.len()?;
         self.with_reserve(BLOCK, || self.0.file.set_len(len))?;
 
@@ -129,6 +149,10 @@ impl StorageBackend for Backend {
     }
 
     fn sync_data(&self) -> Result<(), BackendError> {
+        if self.try_hold(|| Change::Sync) {
+            return Ok(());
+        }
+
         // Never retry a sync: the OS reports lost writes once, and the next sync succeeds without them.
         self.0.file.sync_data().inspect_err(|error| {
             self.0.needs_rewrite.store(true, Relaxed);
@@ -140,6 +164,29 @@ impl StorageBackend for Backend {
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        if self.try_hold(|| Change::Write { offset, data: data.to_vec() }) {
+            return Ok(());
+        }
+
         Ok(self.with_reserve(data.len(), || self.0.file.write(offset, data))?)
+    }
+}
+
+impl Hold<'_> {
+    /// Writes everything that was held to the file.
+    pub(super) fn apply(self) -> Result<(), BackendError> {
+        let held = self.end();
+        held.apply(self.0)
+    }
+
+    fn end(&self) -> HeldWrites {
+        let Backend(inner) = self.0;
+        lock(&inner.held).take().unwrap_or_default()
+    }
+}
+
+impl Drop for Hold<'_> {
+    fn drop(&mut self) {
+        self.end();
     }
 }

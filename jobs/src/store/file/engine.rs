@@ -5,13 +5,12 @@ use std::sync::Arc;
 
 use mtaio_runtime::{Instant, Panic};
 use redb::{
-    Builder, CompactionMode, Database, ReadableTable, ReadableTableMetadata, StorageBackend, Table,
+    Builder, CompactionMode, Database, ReadableTable, ReadableTableMetadata, Table,
     TableDefinition, WriteTransaction,
 };
 
 use super::backend::Backend;
 use super::disk::{Disk, is_out_of_space};
-use super::pages::{Defect, Pages, write_empty_database};
 use super::space::fill_reserve;
 use crate::store::fields::{Fields, put_number};
 use crate::store::rows::{Row, Rows};
@@ -161,27 +160,19 @@ impl Engine {
         });
         self.backend.set_reserve_floor(0);
         let result = outcome.and_then(|result| result);
-        if matches!(result, Err(StoreError::Unavailable { .. } | StoreError::Damaged { .. })) {
-            self.close_database();
+        if matches!(result, Err(StoreError::Unavailable { .. } | StoreError::Damaged { .. }))
+            && let Some(database) = self.database.take()
+        {
+            abandon(database, &self.backend);
         }
         result
-    }
-
-    fn close_database(&mut self) {
-        if let Some(database) = self.database.take() {
-            close(database, &self.backend);
-        }
     }
 }
 
 impl Drop for Engine {
     fn drop(&mut self) {
-        // The header has two commit slots, and no checksum covers the bit that selects one. After
-        // an empty commit, both hold the same rows.
-        if let Some(database) = &self.database {
-            let _ = catch_panic(|| begin(database)?.commit().map_err(store_error));
-        }
-        self.close_database();
+        // redb commits once more as it closes the file.
+        let _ = catch_panic(|| drop(self.database.take()));
     }
 }
 
@@ -198,19 +189,13 @@ fn open_file(disk: &Arc<dyn Disk>) -> Result<Backend, StoreError> {
         None => {
             disk.create(&|file| {
                 let backend = Backend::new(file, disk);
-                let created = open_database(&backend).map(|database| close(database, &backend));
+                let created = open_database(&backend).map(drop);
                 created.map_err(|error| open_error(&backend, &**disk, error))
             })?;
             disk.open()?.ok_or_else(|| disk.error(ErrorKind::NotFound.into()))?
         }
     };
-
-    let pages = Pages::new(file);
-    match pages.defect().map_err(store_error)? {
-        Some(Defect::Corrupt) => Err(StoreError::damaged("the file has a corrupt or missing page")),
-        Some(Defect::Foreign) => Err(foreign_database()),
-        None => Ok(Backend::new(pages.into_file(), disk)),
-    }
+    Ok(Backend::new(file, disk))
 }
 
 /// Reports a full disk during `open` together with the path.
@@ -218,32 +203,33 @@ fn open_error(backend: &Backend, disk: &dyn Disk, error: StoreError) -> StoreErr
     if backend.ran_out_of_space() { disk.error(ErrorKind::StorageFull.into()) } else { error }
 }
 
+/// Verifies the whole file. A file that is refused stays unchanged.
 fn open_database(backend: &Backend) -> Result<Database, StoreError> {
-    if backend.len().map_err(store_error)? == 0 {
-        write_empty_database(backend).map_err(store_error)?;
-    }
     backend.make_durable().map_err(StoreError::unavailable)?;
 
+    // redb writes to the header before it has verified the pages. The hold is declared first, so
+    // that it also covers the database's drop after an error.
+    let hold = backend.hold_writes();
     let mut builder = Builder::new();
-    builder.set_cache_size(CACHE_SIZE);
+    builder.set_cache_size(CACHE_SIZE).set_check_integrity_on_open(true);
     let database = builder.create_with_backend(backend.clone()).map_err(store_error)?;
-    match claim(&database) {
+    claim(&database)?;
+
+    match hold.apply() {
         Ok(()) => Ok(database),
         Err(error) => {
-            close(database, backend);
-            Err(error)
+            abandon(database, backend);
+            Err(store_error(error))
         }
     }
 }
 
-/// Closes the database without writing to the file, which already holds every commit.
+/// Closes the database after a failure, without writing to the file.
 ///
-/// redb would save its allocator state, which redb 2.6 can't read, and which may be inconsistent
-/// after a panic. The next open rebuilds it instead.
-fn close(database: Database, backend: &Backend) {
-    backend.set_read_only(true);
+/// redb would save its allocator state, which may be inconsistent. The next open rebuilds it.
+fn abandon(database: Database, backend: &Backend) {
+    let _hold = backend.hold_writes();
     let _ = catch_panic(|| drop(database));
-    backend.set_read_only(false);
 }
 
 fn begin(database: &Database) -> Result<WriteTransaction, StoreError> {

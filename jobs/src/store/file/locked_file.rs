@@ -6,8 +6,8 @@ use redb::{BackendError, StorageBackend};
 
 /// A file that is locked until it is dropped.
 ///
-/// The lock is a whole-file lock, as in redb 2.6. On Linux, redb's own byte-range locks wouldn't
-/// keep out a process that uses that version.
+/// Every release takes a whole-file lock. On Linux, redb's own byte-range locks wouldn't keep out
+/// a process that takes only that lock.
 #[derive(Debug)]
 pub(super) struct LockedFile {
     data: FileBackend,

@@ -11,27 +11,18 @@
 //! | redb's repair assumes that what it reads is on disk | sync before opening, and rewrite the file after a failed sync |
 //! | after a one-phase commit, redb takes a corrupt page for a crash, and rolls the commit back | use two-phase commits, at the cost of a second sync. Only compaction, which changes no jobs, commits in one phase |
 //! | redb refuses to continue after a failed commit or a panic | reopen it |
-//! | redb writes to a file before verifying it, and can panic on corrupt pages | verify all row pages first, and catch panics |
+//! | redb writes to a file before verifying it, and can panic on corrupt pages | keep its writes in memory (`held`) until its check has passed, and catch panics |
+//! | on Linux, redb's byte-range locks don't exclude a process that locks the whole file | lock the whole file, in `locked_file` |
 //! | a file with many live pages isn't worth compacting | let pushes reuse free pages inside the file |
 //!
 //! We assume that sector writes are atomic. `FileStore::recover` doesn't need the file's header.
-//!
-//! # Compatibility with redb 2.6
-//!
-//! Revisions before the last release use redb 2.6. Both versions have the same file format,
-//! but redb's defaults would prevent a rollback to them:
-//!
-//! | redb 2.6 | what we do |
-//! | --- | --- |
-//! | panics on the allocator state that redb saves on close | block writes while closing, so every open rebuilds that state from the pages |
-//! | panics when it grows a file without region headers | write the header of a new file ourselves, in `pages` |
-//! | doesn't see redb's byte-range locks on Linux | lock the whole file, in `locked_file` |
 
 mod backend;
 mod batch;
 mod disk;
 mod engine;
 mod found;
+mod held;
 mod locked_file;
 mod memory_disk;
 mod pages;

@@ -1,14 +1,14 @@
-use std::cell::Cell;
+use std::cmp::{Ordering, Reverse};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use redb::{BackendError, StorageBackend};
+use redb::StorageBackend;
 use twox_hash::XxHash3_128;
 
 use crate::store::fields::Fields;
-use crate::store::table::{FORMAT_KEY, Keys, LAST_QUEUE_KEY, Table};
+use crate::store::table::{Keys, LAST_QUEUE_KEY, Table};
 
-/// Reads the intact pages of a file that may be damaged.
+/// Reads the intact pages of a damaged file, to recover its jobs.
 ///
 /// redb can't read past a corrupt page, but its [format] is documented: a header holds the roots of the last two
 /// commits, and each branch page holds the checksums of its children.
@@ -16,46 +16,23 @@ use crate::store::table::{FORMAT_KEY, Keys, LAST_QUEUE_KEY, Table};
 /// [format]: https://github.com/cberner/redb/blob/master/docs/design.md
 pub(super) struct Pages {
     file: Box<dyn StorageBackend>,
-    /// [`REGION_HEADER_PAGES`], or 0 in a file that redb has initialized itself.
+    /// One of [`REGION_HEADER_PAGES`].
     region_header_pages: u64,
-    /// The last I/O error, which makes a page look damaged.
-    read_error: Cell<Option<BackendError>>,
-}
-
-/// Why a file must not be handed to redb, which writes to every file that it opens.
-pub(super) enum Defect {
-    /// A page of the last commit is corrupt or missing.
-    Corrupt,
-    /// The database belongs to another program.
-    Foreign,
 }
 
 const PAGE: u64 = 4096;
 
-/// After the header page, the file consists of regions, each with this many header pages and data pages.
-const REGION_HEADER_PAGES: u64 = 130;
+/// After the header page, the file consists of regions, each with header pages and data pages.
+/// redb creates files without header pages, but files of earlier releases have them.
+const REGION_HEADER_PAGES: [u64; 2] = [0, 130];
 const REGION_DATA_PAGES: u64 = 1 << 20;
 
-/// The first bytes of the file.
-const MAGIC: &[u8] = b"redb\x1a\n\xa9\r\n";
-/// The offset of the flags in the file header.
-const FLAGS: usize = 9;
-/// The flag that selects the slot of the last commit.
-const PRIMARY_SLOT_FLAG: u8 = 1;
-/// The flag that is set unless redb has saved its allocator state and closed the file.
-const RECOVERY_FLAG: u8 = 2;
-/// The flag that is set if the last commit had two phases.
-const TWO_PHASE_FLAG: u8 = 4;
 /// Where the file header stores the page size and the two region sizes.
 const LAYOUT: Range<usize> = 12..24;
-/// Where it stores the number of full regions, and of data pages in the last, partial one.
-const FULL_REGIONS: Range<usize> = 24..28;
-const TRAILING_PAGES: Range<usize> = 28..32;
 /// The two commit slots in the file header.
 const SLOTS: [Range<usize>; 2] = [64..192, 192..320];
 
 // Offsets in a commit slot.
-const SLOT_VERSION: usize = 0;
 const SLOT_HAS_ROOT: usize = 1;
 const SLOT_ROOT: usize = 8;
 const SLOT_TRANSACTION: usize = 104;
@@ -64,8 +41,6 @@ const SLOT_CHECKSUM: usize = 112;
 // Offsets in a table definition.
 const TABLE_HAS_ROOT: usize = 9;
 const TABLE_ROOT: usize = 10;
-const TABLE_HAS_FIXED_KEYS: usize = 42;
-const TABLE_HAS_FIXED_VALUES: usize = 47;
 
 // A page starts with its type. The number of keys is at `KEY_COUNT`.
 const LEAF: u8 = 1;
@@ -78,9 +53,6 @@ const BRANCH_HEADER: usize = 8;
 const OFFSET_SIZE: usize = size_of::<u32>();
 const PAGE_NUMBER_SIZE: usize = size_of::<u64>();
 const CHECKSUM_SIZE: usize = size_of::<u128>();
-
-/// The version of redb's file format.
-const VERSION: u8 = 3;
 
 /// The name of the table that holds all rows.
 const ROWS: &[u8] = b"jobs";
@@ -97,9 +69,12 @@ struct Link {
 
 /// A parsed page. Keys and values are byte ranges within it.
 enum Node {
-    Leaf { rows: Vec<(Range<usize>, Range<usize>)> },
+    Leaf { rows: LeafRows },
     Branch { keys: Vec<Range<usize>>, children: Vec<Link> },
 }
+
+/// The key and the value of each row in a leaf.
+type LeafRows = Vec<(Range<usize>, Range<usize>)>;
 
 /// Receives a row's key, its value, and the value's offset in the file.
 type Visit<'a> = &'a mut dyn FnMut(&[u8], &[u8], u64);
@@ -141,16 +116,29 @@ struct Walk {
 
 impl Pages {
     pub(super) fn new(file: Box<dyn StorageBackend>) -> Self {
-        let mut pages =
-            Self { file, region_header_pages: REGION_HEADER_PAGES, read_error: Cell::new(None) };
-        if pages.read(0, LAYOUT.end).is_some_and(|header| header[LAYOUT] == layout(0)) {
-            pages.region_header_pages = 0;
-        }
+        let mut pages = Self { file, region_header_pages: 0 };
+        let stored = pages.read(LAYOUT.start as u64, LAYOUT.len());
+        let stored = REGION_HEADER_PAGES.into_iter().find(|count| Some(layout(*count)) == stored);
+        pages.region_header_pages = stored.unwrap_or_else(|| pages.infer_region_header_pages());
         pages
     }
 
-    pub(super) fn into_file(self) -> Box<dyn StorageBackend> {
-        self.file
+    /// Finds the layout of a file whose header is lost. Links only lead to pages with matching
+    /// checksums in the right layout.
+    fn infer_region_header_pages(&mut self) -> u64 {
+        let [without, with] = REGION_HEADER_PAGES;
+        let [roots_without, roots_with] = REGION_HEADER_PAGES.map(|count| {
+            self.region_header_pages = count;
+            self.find_roots().len()
+        });
+
+        // If no root is left, rely on the fact that a region's header holds no rows.
+        let is_data = |number| self.leaf(number).is_some();
+        match roots_without.cmp(&roots_with) {
+            Ordering::Greater => without,
+            Ordering::Equal if (1..=with).any(is_data) => without,
+            Ordering::Equal | Ordering::Less => with,
+        }
     }
 
     /// Visits the rows of the last commit, and returns the unreadable ranges. Then it visits rows that may fill those
@@ -181,60 +169,15 @@ impl Pages {
         gaps
     }
 
-    /// Verifies the last commit. Returns `None` if it is intact, or if only redb can tell: the
-    /// header is unknown, or a crash may have interrupted a one-phase commit.
-    pub(super) fn defect(&self) -> Result<Option<Defect>, BackendError> {
-        let defect = self.apparent_defect();
-        self.read_error.take().map_or(Ok(defect), Err)
-    }
-
-    fn apparent_defect(&self) -> Option<Defect> {
-        let header = self.read(0, PAGE as usize)?;
-        let flags = header[FLAGS];
-        let slot = &header[SLOTS[usize::from(flags & PRIMARY_SLOT_FLAG)].clone()];
-        let is_known = slot[SLOT_VERSION] == VERSION;
-        let is_complete = flags & RECOVERY_FLAG == 0 || flags & TWO_PHASE_FLAG != 0;
-        let (_, tables) = commit(slot).filter(|_| is_known && is_complete)?;
-
-        let has_gaps = |root| !self.tree(Some(root), &mut |_, _, _| {}).gaps.0.is_empty();
-        if !self.matches_layout(&header) || has_gaps(tables) {
-            return Some(Defect::Corrupt);
-        }
-
-        let table = self.get(tables, ROWS).filter(|table| has_variable_width(table));
-        match table.and_then(|table| table_root(&table)) {
-            Some(rows) if has_gaps(rows) => Some(Defect::Corrupt),
-            Some(rows) if self.get(rows, FORMAT_KEY).is_some() => None,
-            _ => Some(Defect::Foreign),
-        }
-    }
-
-    /// Returns whether the header's layout is valid, and the file is at least that long. Otherwise
-    /// redb would adjust the header before it notices the damage.
-    fn matches_layout(&self, header: &[u8]) -> bool {
-        let number = |field: Range<usize>| {
-            header[field].first_chunk().map_or(0, |bytes| u64::from(u32::from_le_bytes(*bytes)))
-        };
-        let full = number(FULL_REGIONS) * (self.region_header_pages + REGION_DATA_PAGES);
-        let trailing = match number(TRAILING_PAGES) {
-            0 => 0,
-            pages => self.region_header_pages + pages,
-        };
-
-        let is_truncated = self.file.len().is_ok_and(|len| len / PAGE < 1 + full + trailing);
-        header[LAYOUT] == layout(self.region_header_pages) && !is_truncated
-    }
-
     /// Reads a byte range of the file.
     pub(super) fn read(&self, at: u64, length: usize) -> Option<Vec<u8>> {
         // Check before allocating, because a corrupt page can claim any length.
-        let remember = |error| self.read_error.set(Some(error));
-        if at.checked_add(length as u64)? > self.file.len().map_err(remember).ok()? {
+        if at.checked_add(length as u64)? > self.file.len().ok()? {
             return None;
         }
 
         let mut bytes = vec![0; length];
-        self.file.read(at, &mut bytes).map_err(remember).ok()?;
+        self.file.read(at, &mut bytes).ok()?;
         Some(bytes)
     }
 
@@ -243,7 +186,7 @@ impl Pages {
         let header = self.read(0, PAGE as usize).unwrap_or_default();
         let slots = SLOTS.map(|slot| header.get(slot).and_then(commit));
         let mut commits: Vec<(u64, Link)> = slots.into_iter().flatten().collect();
-        commits.sort_by_key(|(number, _)| std::cmp::Reverse(*number));
+        commits.sort_by_key(|(number, _)| Reverse(*number));
         commits.into_iter().map(|(_, tables)| table_root(&self.get(tables, ROWS)?)).collect()
     }
 
@@ -253,17 +196,24 @@ impl Pages {
         let pages = self.file.len().unwrap_or(0) / PAGE;
         let mut found = Vec::new();
         for number in 1..pages {
-            let Some(page) = self.read(number * PAGE, PAGE as usize) else { continue };
-            let node = parse(&page).filter(|(_, end)| *end <= page.len());
-            let Some((Node::Leaf { rows }, _)) = node else { continue };
+            let Some((page, rows)) = self.leaf(number) else { continue };
             for (name, table) in rows {
                 let root = table_root(&page[table]).filter(|_| &page[name] == ROWS);
                 found.extend(root.and_then(|root| Some((self.last_number(root)?, root))));
             }
         }
-        found.sort_by_key(|(last, _)| std::cmp::Reverse(*last));
+        found.sort_by_key(|(last, _)| Reverse(*last));
         found.dedup();
         found.into_iter().map(|(_, root)| root).collect()
+    }
+
+    /// Reads the page at position `number`, if it looks like a whole leaf.
+    fn leaf(&self, number: u64) -> Option<(Vec<u8>, LeafRows)> {
+        let page = self.read(number * PAGE, PAGE as usize)?;
+        match parse(&page)? {
+            (Node::Leaf { rows }, end) if end <= page.len() => Some((page, rows)),
+            _ => None,
+        }
     }
 
     /// Returns the sum of all queues' sequence numbers. It grows with every change, so it orders commits.
@@ -382,36 +332,12 @@ impl Pages {
     }
 }
 
-/// Initializes an empty file as a database without tables.
-///
-/// redb would omit the region headers. They are unused, but redb 2.6 can't grow a file without
-/// them.
-pub(super) fn write_empty_database(file: &impl StorageBackend) -> Result<(), BackendError> {
-    const DATA_PAGES: u32 = 256;
-
-    let mut header = vec![0; PAGE as usize];
-    header[..MAGIC.len()].copy_from_slice(MAGIC);
-    header[FLAGS] = TWO_PHASE_FLAG;
-    header[LAYOUT].copy_from_slice(&layout(REGION_HEADER_PAGES));
-    header[TRAILING_PAGES].copy_from_slice(&DATA_PAGES.to_le_bytes());
-    for slot in SLOTS {
-        let (fields, checksum) = header[slot].split_at_mut(SLOT_CHECKSUM);
-        fields[SLOT_VERSION] = VERSION;
-        checksum.copy_from_slice(&XxHash3_128::oneshot(fields).to_le_bytes());
-    }
-
-    // redb can't open a file that is shorter than its header says, so sync the length first.
-    file.set_len((1 + REGION_HEADER_PAGES + u64::from(DATA_PAGES)) * PAGE)?;
-    file.sync_data()?;
-    file.write(0, &header)
-}
-
 /// Returns the bytes at [`LAYOUT`] in the file header.
 fn layout(region_header_pages: u64) -> Vec<u8> {
     [PAGE, region_header_pages, REGION_DATA_PAGES].map(|size| (size as u32).to_le_bytes()).concat()
 }
 
-fn visit_leaf(at: u64, page: &[u8], rows: Vec<(Range<usize>, Range<usize>)>, visit: Visit<'_>) {
+fn visit_leaf(at: u64, page: &[u8], rows: LeafRows, visit: Visit<'_>) {
     for (key, value) in rows {
         let at = at + value.start as u64;
         visit(&page[key], &page[value], at);
@@ -425,11 +351,6 @@ fn commit(slot: &[u8]) -> Option<(u64, Link)> {
     let has_root = slot[SLOT_HAS_ROOT] != 0;
     let number = u64::from_le_bytes(*slot[SLOT_TRANSACTION..].first_chunk()?);
     (is_valid && has_root).then_some((number, link(&slot[SLOT_ROOT..])?))
-}
-
-/// Returns whether a table's keys and values vary in length. [`parse`] can't read other tables.
-fn has_variable_width(definition: &[u8]) -> bool {
-    [TABLE_HAS_FIXED_KEYS, TABLE_HAS_FIXED_VALUES].iter().all(|at| definition.get(*at) == Some(&0))
 }
 
 fn table_root(definition: &[u8]) -> Option<Link> {

@@ -216,33 +216,6 @@ fn a_store_and_both_kinds_of_lock_exclude_each_other() {
     assert!(is_in_use());
 }
 
-/// redb 2.6 panics on a later version's allocator state, and when it grows a file without region
-/// headers.
-#[test]
-fn a_closed_file_stays_usable_by_redb_2_6() {
-    // From redb's description of its file header.
-    const REGION_HEADER_PAGES: std::ops::Range<usize> = 16..20;
-    const ALLOCATOR_TABLE: &[u8] = b"allocator_state";
-
-    for starts_empty in [false, true] {
-        let folder = Folder::new();
-        if starts_empty {
-            fs::write(folder.file(), "").unwrap();
-        }
-        let has_allocator_state = || {
-            let file = fs::read(folder.file()).unwrap();
-            file.windows(ALLOCATOR_TABLE.len()).any(|name| name == ALLOCATOR_TABLE)
-        };
-
-        drop(FileStore::open(folder.file()).unwrap());
-        assert_eq!(fs::read(folder.file()).unwrap()[REGION_HEADER_PAGES], 130_u32.to_le_bytes());
-        assert!(!has_allocator_state());
-
-        drop(redb::Database::open(folder.file()).unwrap());
-        assert!(has_allocator_state(), "redb should save the state under this name");
-    }
-}
-
 /// The OS reports lost writes only once. Pushes that are confirmed afterwards must still be durable.
 async fn a_failed_sync_is_reported<R: Runtime>(rt: R) {
     let disk = MemoryDisk::new();

@@ -111,9 +111,9 @@ fn write() {
     mtaio_tokio::block_on(async |rt| {
         let queue = Direct::new(&rt, FileStore::open(folder.file()).unwrap());
         use_all_features(&queue).await;
-        // The file is still open, as a crash leaves it.
+        drop(queue);
         let file = fs::read(folder.file()).unwrap();
-        fs::write(Path::new(SAMPLES).join("format_2"), pack(&file)).unwrap();
+        fs::write(Path::new(SAMPLES).join("format_2_closed"), pack(&file)).unwrap();
     })
     .unwrap();
 }

@@ -182,9 +182,13 @@ fn jobs_whose_checksums_are_lost_are_set_aside() {
                 page.fill(0);
             }
         }
-        let (missing, recovered) = recover(&rt, &folder, &damaged, "no branches", true).await;
-        assert_eq!((missing, recovered.jobs, recovered.lost), (0, 0, None));
-        assert_eq!(recovered.unchecked.keys().collect::<Vec<_>>(), ["mails unchecked"]);
+
+        for how in ["no branches", "no branches and no header"] {
+            let (missing, recovered) = recover(&rt, &folder, &damaged, how, true).await;
+            assert_eq!((missing, recovered.jobs, recovered.lost), (0, 0, None), "{how}");
+            assert_eq!(recovered.unchecked.keys().collect::<Vec<_>>(), ["mails unchecked"]);
+            page(&mut damaged, 0).fill(0);
+        }
     })
     .unwrap();
 }

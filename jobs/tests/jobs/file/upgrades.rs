@@ -154,6 +154,11 @@ pub(crate) async fn use_all_features(queue: &Direct) {
 
 /// Checks what [`use_all_features`] stored, after its leases have expired.
 async fn expect_all_features(queue: &Direct) {
+    expect_features(queue, (5, ["cancelled and replaced", "replaced"])).await;
+}
+
+/// `attempts` has the number of attempts once the queue is resumed, and the order of the successors.
+async fn expect_features(queue: &Direct, attempts: (usize, [&str; 2])) {
     let counts = queue.counts().await;
     assert_eq!((counts.waiting, counts.running, counts.dead, counts.remembered), (6, 0, 1, 2));
     assert_eq!((counts.is_paused, counts.groups, counts.blocked_groups), (true, 3, 3));
@@ -174,7 +179,7 @@ async fn expect_all_features(queue: &Direct) {
     assert_eq!(stepping.steps, [StoredStep::new("", "cursor"), StoredStep::new("charge", "7")]);
     let is_successor = |job: &&Started| job.payload == b"successor";
     let successors: Vec<_> = jobs.iter().filter(is_successor).map(|job| &*job.id).collect();
-    assert_eq!((jobs.len(), successors), (5, vec!["cancelled and replaced", "replaced"]));
+    assert_eq!((jobs.len(), successors), (attempts.0, attempts.1.to_vec()));
     for group in ["bob", "cy", "empty"] {
         queue.control(Command::ResumeGroup(group.to_owned())).await;
     }
@@ -187,6 +192,35 @@ fn a_file_in_format_2_is_read() {
     fs::write(folder.file(), sample("format_2")).unwrap();
     mtaio_tokio::block_on(async |rt| expect_all_features(&open(&rt, &folder.file())).await)
         .unwrap();
+}
+
+/// Unlike the other samples, it has no region headers, and it holds redb's allocator state.
+#[test]
+fn a_file_that_redb_has_created_and_closed_is_read() {
+    let folder = Folder::new();
+    fs::write(folder.file(), sample("format_2_closed")).unwrap();
+    // Its successors have marks, so they take over without another attempt of the old job.
+    let attempts = (4, ["replaced", "cancelled and replaced"]);
+    mtaio_tokio::block_on(async |rt| expect_features(&open(&rt, &folder.file()), attempts).await)
+        .unwrap();
+}
+
+#[test]
+fn both_layouts_are_recovered_without_their_header() {
+    for name in ["format_2", "format_2_closed"] {
+        let folder = Folder::new();
+        let mut file = sample(name);
+        file[..4_096].fill(0);
+        fs::write(folder.file(), file).unwrap();
+
+        mtaio_tokio::block_on(async |rt| {
+            let new = folder.file().with_file_name("new.db");
+            let recovered = FileStore::recover(&rt, folder.file(), &new).unwrap();
+            assert_eq!((recovered.jobs, recovered.dead), (6, 1), "{name}");
+            expect_all_features(&open(&rt, &new)).await;
+        })
+        .unwrap();
+    }
 }
 
 #[test]

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use mtaio::CancellationToken;
+use mtaio_jobs::FileStore;
 use mtaio_test::TempDir;
 use mtaio_tokio::Tokio;
 use parking_lot::Mutex;
@@ -35,6 +36,16 @@ fn nothing_is_lost_or_charged_twice_on_redis() -> Result<()> {
 fn nothing_is_lost_or_charged_twice_in_a_file() -> Result<()> {
     let folder = TempDir::new();
     deploy_and_roll_back(&folder.join("jobs.db").to_string_lossy(), Handover::Restart)
+}
+
+/// A file keeps the layout of the release that created it.
+#[test]
+#[ignore = "needs a build of the last release: run `.ci/upgrade`"]
+fn the_last_release_uses_a_file_that_todays_code_has_created() -> Result<()> {
+    let folder = TempDir::new();
+    let file = folder.join("jobs.db");
+    drop(FileStore::open(&file)?);
+    deploy_and_roll_back(&file.to_string_lossy(), Handover::Restart)
 }
 
 #[derive(Clone, Copy, PartialEq)]
