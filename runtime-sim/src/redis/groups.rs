@@ -32,6 +32,7 @@ pub(super) fn call(data: &mut Data, name: &[u8], arguments: &[&[u8]]) -> Option<
             Reading::parse(arguments).and_then(|reading| reading.run(data))
         }
         (b"XACK", [key, group, ids @ ..]) if !ids.is_empty() => acknowledge(data, key, group, ids),
+        (b"XINFO", [command, key]) if command.eq_ignore_ascii_case(b"GROUPS") => list(data, key),
         (b"XPENDING", [key, group, options @ ..]) => pending(data, key, group, options),
         (b"XCLAIM", [key, group, consumer, idle, ids @ ..]) if !ids.is_empty() => {
             claims::claim(data, [key, group, consumer], idle, ids)
@@ -80,6 +81,21 @@ fn manage(data: &mut Data, command: &[u8], arguments: &[&[u8]]) -> Option<Replie
         b"CREATE" => create(data, key, name, argument, options),
         _ => change(data, command, key, name, argument),
     })
+}
+
+fn list(data: &mut Data, key: &[u8]) -> Replied {
+    let stream = data.find::<Stream>(key)?.ok_or_else(|| Reply::error("ERR no such key"))?;
+    let groups = stream.groups.iter().map(|(name, group)| {
+        let fields = [
+            ("name", Reply::Bulk(name.clone())),
+            ("consumers", Reply::count(group.consumers.len())),
+            ("pending", Reply::count(group.pending.len())),
+            ("last-delivered-id", group.last.reply()),
+        ];
+        let fields = fields.into_iter().flat_map(|(name, value)| [Reply::Bulk(name.into()), value]);
+        Reply::Map(fields.collect())
+    });
+    Ok(Reply::Array(groups.collect()))
 }
 
 fn no_stream() -> Reply {

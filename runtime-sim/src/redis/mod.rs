@@ -31,7 +31,7 @@
 //! | hashes | `HSET`, `HSETNX`, `HGET`, `HMGET`, `HGETALL`, `HKEYS`, `HVALS`, `HDEL`, `HLEN`, `HEXISTS`, `HINCRBY` |
 //! | lists | `LPUSH`, `RPUSH`, `LPOP`, `RPOP`, `LRANGE`, `LTRIM`, `LLEN`, `LINDEX`, `LREM` |
 //! | sorted sets | `ZADD`, `ZINCRBY`, `ZREM`, `ZREMRANGEBYSCORE`, `ZRANGE` without `BYLEX`, `ZRANGEBYSCORE`, `ZRANGEBYLEX`, `ZRANK`, `ZSCORE`, `ZCARD`, `ZCOUNT`, `ZPOPMIN`, `ZPOPMAX` |
-//! | streams | `XADD`, `XDEL`, `XTRIM`, `XLEN`, `XRANGE`, `XREVRANGE`, `XGROUP`, `XREADGROUP` (including `BLOCK`), `XACK`, `XPENDING`, `XCLAIM`, `XAUTOCLAIM` |
+//! | streams | `XADD`, `XDEL`, `XTRIM`, `XLEN`, `XRANGE`, `XREVRANGE`, `XGROUP`, `XREADGROUP` (including `BLOCK`), `XACK`, `XPENDING`, `XCLAIM`, `XAUTOCLAIM`, `XINFO GROUPS` without `entries-read` and `lag` |
 //! | channels | `PUBLISH`, `SUBSCRIBE`, `UNSUBSCRIBE` |
 //! | server | `TIME`, which reads the wall clock; `INFO memory`, which says that no key is evicted |
 //! | connections | `PING`, `ECHO`, `HELLO`, `AUTH`, `SELECT 0`, `CLIENT` with `ID`, `INFO`, `SETNAME`, `SETINFO`, `KILL ID` and `TRACKING` with `BCAST` |

@@ -64,8 +64,13 @@ impl Tally {
         }
 
         pairs.retain(|series, (shown, counted)| {
-            // A histogram's maximum is within 1%.
-            let tolerance = if series.starts_with("runtime_max_lag") { 0.01 } else { 1e-6 };
+            let tolerance = match series.split(' ').next() {
+                // A histogram's maximum is within 1%.
+                Some(metric) if metric.starts_with("runtime_max_lag") => 0.01,
+                // A new entry waits for the consumer's next poll.
+                Some("stream_age_seconds") => 0.2,
+                _ => 1e-6,
+            };
             (*shown - *counted).abs() > tolerance
                 && !INTERNAL.iter().any(|it| series.starts_with(it))
         });
