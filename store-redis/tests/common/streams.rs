@@ -8,6 +8,7 @@ use mtaio::CancellationToken;
 use mtaio::limit::{Rate, RateLimiter};
 use mtaio::pipeline::{Failure, Outcome, Parallel, ServeReport, Source, pipeline};
 use mtaio::policy::{CircuitBreaker, Policy};
+use mtaio::queue::Overflow;
 use mtaio::time::{Backoff, timeout};
 use mtaio_redis::stream::{Consumer, ConsumerBuilder, Entry, FieldError, Publisher, StreamNode};
 use mtaio_runtime::{Runtime, RuntimeExt};
@@ -83,7 +84,7 @@ pub(crate) async fn entries_are_shared<R: Runtime, N: StreamNode + Clone>(
     one: &N,
     other: &N,
 ) -> [u64; 2] {
-    let orders = Publisher::new(one, "orders", 1_000).expect("valid settings");
+    let orders = Publisher::new(one, "orders", Overflow::Error(1_000)).expect("valid settings");
     for number in 0..30_u32 {
         let (customer, number) = ((number % 4).to_string(), number.to_string());
         orders
@@ -138,7 +139,8 @@ pub(crate) async fn entries_are_shared<R: Runtime, N: StreamNode + Clone>(
 /// The streams must not exist on the server yet.
 pub(crate) async fn dead_letters_are_repeated<R: Runtime, N: StreamNode + Clone>(rt: &R, node: &N) {
     let publish = async |stream: &str, number: &str| {
-        let publisher = Publisher::new(node, stream, 1_000).expect("valid settings");
+        let publisher =
+            Publisher::new(node, stream, Overflow::Error(1_000)).expect("valid settings");
         publisher.publish([("number", number)]).await.expect("`publish` should succeed")
     };
     let take = async |consumer: &Consumer, outcome: Outcome| {

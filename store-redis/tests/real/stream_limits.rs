@@ -3,6 +3,7 @@
 use futures_util::future::join;
 use mtaio::CancellationToken;
 use mtaio::pipeline::{Failure, Outcome, Source, pipeline};
+use mtaio::queue::Overflow;
 use mtaio_redis::stream::{Consumer, Entry, Publisher};
 use mtaio_test::redis::Server;
 
@@ -59,7 +60,8 @@ async fn entries_that_are_trimmed_unread_are_counted_once(on: On) {
 async fn any_length_is_accepted_and_a_full_server_stores_dead_letters(on: On) {
     let server = Server::start();
     let node = on.node(&server);
-    let publisher = Publisher::new(&node, "orders", u64::MAX).expect("valid settings");
+    let publisher =
+        Publisher::new(&node, "orders", Overflow::Error(usize::MAX)).expect("valid settings");
     let orders = Consumer::builder(&node, "orders", "billing").max_dead(u64::MAX);
     let orders = orders.build(&on.rt).expect("valid settings");
     for _ in 0..3 {
@@ -112,7 +114,8 @@ async fn a_refused_login_or_command_does_not_end_the_run(on: On) {
 
 async fn large_entries_come_in_smaller_batches(on: On) {
     let server = Server::start();
-    let publisher = Publisher::new(&on.node(&server), "orders", 100).expect("valid settings");
+    let publisher =
+        Publisher::new(&on.node(&server), "orders", Overflow::Error(100)).expect("valid settings");
     for size in [600_000, 600_000, 1, 1, 1] {
         publisher.publish([("data", vec![0; size])]).await.expect("`publish` should succeed");
     }

@@ -2,6 +2,7 @@
 
 use futures_util::future::join;
 use mtaio::pipeline::{Failure, Outcome, Source, pipeline};
+use mtaio::queue::Overflow;
 use mtaio::time::Backoff;
 use mtaio_redis::stream::{Consumer, Entry, Publisher, Start, StreamError};
 use mtaio_test::ms;
@@ -9,6 +10,8 @@ use mtaio_test::redis::Server;
 
 use crate::common::hosts::{On, on_tokio_and_smol};
 
+#[path = "../common/publishers.rs"]
+mod publishers;
 #[path = "../common/streams.rs"]
 mod shared;
 
@@ -17,6 +20,7 @@ use shared::{consumer, dead_letters_are_repeated, entries_are_shared};
 on_tokio_and_smol!(
     instances_share_the_entries,
     dead_letters_can_be_retried,
+    full_streams_follow_their_overflow,
     entries_of_other_programs_work_as_they_are,
     an_entry_in_progress_is_renewed,
     entries_outlive_their_group_and_their_stream,
@@ -45,6 +49,11 @@ async fn instances_share_the_entries(on: On) {
 async fn dead_letters_can_be_retried(on: On) {
     let server = Server::start();
     dead_letters_are_repeated(&on.rt, &on.node(&server)).await;
+}
+
+async fn full_streams_follow_their_overflow(on: On) {
+    let server = Server::start();
+    publishers::full_streams_follow_their_overflow(&on.rt, &on.node(&server)).await;
 }
 
 /// The commands are those that `redis-py` and `redis-cli` send.
@@ -92,7 +101,8 @@ async fn an_entry_in_progress_is_renewed(on: On) {
 
 async fn entries_outlive_their_group_and_their_stream(on: On) {
     let server = Server::start();
-    let publisher = Publisher::new(&on.node(&server), "orders", 100).expect("valid settings");
+    let publisher =
+        Publisher::new(&on.node(&server), "orders", Overflow::Error(100)).expect("valid settings");
     let publish = async |number: &str| {
         publisher.publish([("number", number)]).await.expect("`publish` should succeed");
     };
@@ -182,7 +192,8 @@ async fn many_dead_letters_come_in_pages(on: On) {
 
 async fn a_group_starts_at_the_configured_position(on: On) {
     let server = Server::start();
-    let publisher = Publisher::new(&on.node(&server), "orders", 100).expect("valid settings");
+    let publisher =
+        Publisher::new(&on.node(&server), "orders", Overflow::Error(100)).expect("valid settings");
     publisher.publish([("number", "0")]).await.expect("`publish` should succeed");
     let first = async |group: &str, start: Start| {
         let orders = consumer(&on.node(&server), group).start(start).build(&on.rt);

@@ -6,6 +6,7 @@ use mtaio::cache::{CacheNode, DistributedCache, Json, LayeredCache};
 use mtaio::lease::{Lease, Once};
 use mtaio::limit::Rate;
 use mtaio::pipeline::pipeline;
+use mtaio::queue::Overflow;
 use mtaio::time::timeout;
 use mtaio::{CancellationToken, RuntimeExt};
 use mtaio_jobs::{Job, JobQueue};
@@ -56,7 +57,7 @@ async fn use_all(rt: &Host, search: &Search, node: &RedisNode) -> anyhow::Result
     let rate = SharedRateLimiter::builder(node, "calls", Rate::per_second(10)?, 10).build(rt)?;
     let permits = SharedConcurrencyLimiter::builder(node, "calls", 10).build(rt)?;
     let queue = JobQueue::<String>::builder("mails").build(rt, RedisJobs::new(node))?;
-    let publisher = Publisher::new(node, "orders", 100)?;
+    let publisher = Publisher::new(node, "orders", Overflow::Error(100))?;
     let consumer = Consumer::builder(node, "orders", "billing").build(rt)?;
     watch!(node, shared, lease, rate, permits, queue, consumer);
 

@@ -155,8 +155,19 @@ fn a_dead_letter_knows_its_first_id() {
     assert_eq!(Entry::new("12-0", fields).original_id(), "5-0");
 }
 
+#[path = "../common/publishers.rs"]
+mod publishers;
 #[path = "../common/streams.rs"]
 mod shared;
+
+#[test]
+fn full_streams_follow_their_overflow() {
+    Sim::explore(Explore::new().seeds(0..5), |rt| async move {
+        let (net, _redis) = start(&rt);
+        let host = net.host("a");
+        publishers::full_streams_follow_their_overflow(&host, &node(&host, &host)).await;
+    });
+}
 
 #[test]
 fn dead_letters_can_be_retried() {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use mtaio::RuntimeExt;
 use mtaio::monitor::{Page, Registry};
 use mtaio::pipeline::{Failure, Outcome, Source};
+use mtaio::queue::Overflow;
 use mtaio::time::Backoff;
 use mtaio_redis::stream::{Consumer, Publisher, Start};
 use mtaio_sim::Sim;
@@ -44,8 +45,18 @@ fn mistakes_are_refused_early() {
                 builder().start(Start::After("yesterday".to_owned())).build(&rt).err(),
                 "invalid `start`: \"yesterday\", expected an id such as `1766304000000-0`",
             ),
-            (Publisher::new(&node, "", 1).err(), "invalid `stream`: \"\", expected 1 to 512 bytes"),
-            (Publisher::new(&node, "a", 0).err(), "invalid `max_len`: 0, expected 1 or more"),
+            (
+                Publisher::new(&node, "", Overflow::Error(1)).err(),
+                "invalid `stream`: \"\", expected 1 to 512 bytes",
+            ),
+            (
+                Publisher::new(&node, "a", Overflow::Error(0)).err(),
+                "invalid `overflow`: Error(0), expected `Error` or `DropOldest`, with a capacity of 1",
+            ),
+            (Publisher::new(&node, "a", Overflow::DropOldest(0)).err(), "DropOldest(0), expected"),
+            (Publisher::new(&node, "a", Overflow::DropNewest(9)).err(), "DropNewest(9), expected"),
+            (Publisher::new(&node, "a", Overflow::Block(9)).err(), "Block(9), expected"),
+            (Publisher::new(&node, "a", Overflow::Latest).err(), "Latest, expected"),
         ] {
             let refused = refused.expect("the setting should be rejected").to_string();
             assert!(refused.contains(text), "{refused}");

@@ -77,8 +77,10 @@ fn shared_limiters() {
 #[cfg(feature = "streams")]
 fn streams() {
     simulate(async |rt, node| {
-        let publisher =
-            async || mtaio_redis::stream::Publisher::new(&node(), "orders", 10).unwrap();
+        use mtaio::queue::Overflow;
+        use mtaio_redis::stream::Publisher;
+
+        let publisher = async || Publisher::new(&node(), "orders", Overflow::Error(10)).unwrap();
         Sweep::new(rt, LONG)
             .with("Publisher::publish", publisher, async |it| it.publish([("order", "1")]).await)
             .run()

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use mtaio::GiveUp;
 use mtaio::error::FlattenErr;
 use mtaio::pipeline::{Parallel, pipeline};
+use mtaio::queue::Overflow;
 use mtaio_redis::stream::{Consumer, Entry, Publisher};
 
 use super::app::Attempt;
@@ -39,7 +40,7 @@ impl Billing {
                 Ok(())
             }));
 
-            let publisher = Publisher::new(&node, "orders", 1_000)?;
+            let publisher = Publisher::new(&node, "orders", Overflow::Error(1_000))?;
             let process = process.clone();
             Ok(service(async move |request| {
                 let mut fields = vec![("order", request.to_string())];

@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 use mtaio::cache::DistributedCache;
 use mtaio::lease::{Lease, Once};
 use mtaio::pipeline::{Parallel, pipeline};
+use mtaio::queue::Overflow;
 use mtaio::{CancellationToken, Instant, Runtime, RuntimeExt, TaskName};
 use mtaio_jobs::{Job, JobKind, Jobs};
 use mtaio_redis::jobs::RedisJobs;
@@ -124,7 +125,9 @@ fn work_on_entries(host: &Host) -> Consumer {
 fn a_healthy_entry_dies_if_its_last_attempt_stalls_for_longer_than_the_lease() {
     for (stall, dead) in [(3 * SECOND, 0), (MINUTE, 1)] {
         let deaths = outcomes(async |World { rt, net, api, .. }| {
-            let orders = Publisher::new(&node().connect(&api).unwrap(), "orders", 100).unwrap();
+            let orders =
+                Publisher::new(&node().connect(&api).unwrap(), "orders", Overflow::Error(100))
+                    .unwrap();
             orders.publish([("cents", "12")]).await.unwrap();
             work_on_entries(&api);
             rt.sleep(SECOND).await;

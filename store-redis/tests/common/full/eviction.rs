@@ -7,6 +7,7 @@ use std::time::Duration;
 use mtaio::lease::Lease;
 use mtaio::monitor::{Page, Registry};
 use mtaio::pipeline::Source;
+use mtaio::queue::Overflow;
 use mtaio_redis::lease::RedisLeases;
 use mtaio_redis::stream::{Consumer, Publisher};
 use mtaio_runtime::{Instant, Runtime};
@@ -75,7 +76,8 @@ pub(crate) async fn a_changed_policy_sets_the_gauges_but_lists_no_problem(
     };
 
     // Each component makes its first check.
-    let publisher = Publisher::new(&it.node, "orders", 10).expect("valid settings");
+    let publisher =
+        Publisher::new(&it.node, "orders", Overflow::Error(10)).expect("valid settings");
     publisher.publish([("number", "1")]).await.expect("`publish` should succeed");
     let _entry = consumer.take().await.expect("`take` should succeed");
     use_all().await;

@@ -132,6 +132,7 @@ macro_rules! with_scenarios {
             runbook::the_command_deletes_only_its_queue,
             runbook::the_steps_save_the_jobs_of_a_damaged_queue,
             streams::a_new_group_consumes_a_stream_that_fills_the_server,
+            streams::a_lower_capacity_makes_room_and_loses_no_work,
             streams::a_lower_max_len_makes_room,
             streams::trimming_by_id_makes_room_and_loses_no_work,
         );

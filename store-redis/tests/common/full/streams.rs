@@ -2,6 +2,7 @@
 
 use mtaio::cache::NodeError;
 use mtaio::pipeline::{Outcome, Source};
+use mtaio::queue::Overflow;
 use mtaio::time::timeout;
 use mtaio_redis::stream::{Consumer, Publisher};
 
@@ -12,8 +13,8 @@ const ENTRIES: usize = 100;
 
 impl<N: Node> Deployment<'_, N> {
     /// Publishes an entry of 30 KB.
-    async fn publish(&self, max_len: u64) -> Result<String, NodeError> {
-        let publisher = Publisher::new(&self.node, "orders", max_len).expect("valid settings");
+    async fn publish(&self, overflow: Overflow) -> Result<String, NodeError> {
+        let publisher = Publisher::new(&self.node, "orders", overflow).expect("valid settings");
         publisher.publish([("text", [b'x'; 30_000])]).await
     }
 
@@ -21,7 +22,9 @@ impl<N: Node> Deployment<'_, N> {
     async fn fill_with_entries(&self) -> Vec<String> {
         let mut ids = Vec::new();
         for _ in 0..ENTRIES {
-            ids.push(self.publish(1_000).await.expect("the server should have room"));
+            ids.push(
+                self.publish(Overflow::Error(1_000)).await.expect("the server should have room"),
+            );
         }
 
         self.fill();
@@ -54,22 +57,33 @@ pub(crate) async fn a_new_group_consumes_a_stream_that_fills_the_server(
     let ids = it.fill_with_entries().await;
 
     assert_eq!(it.finish(&it.consumer("billing"), ENTRIES).await, ids);
-    assert!(matches!(it.publish(1_000).await, Err(NodeError::Full { .. })));
+    assert!(matches!(it.publish(Overflow::Error(1_000)).await, Err(NodeError::Full { .. })));
 }
 
 pub(crate) async fn a_lower_max_len_makes_room(it: Deployment<'_, impl Node>) {
     it.fill_with_entries().await;
 
-    assert!(matches!(it.publish(1_000).await, Err(NodeError::Full { .. })));
+    assert!(matches!(it.publish(Overflow::DropOldest(1_000)).await, Err(NodeError::Full { .. })));
     assert_eq!(it.say("XLEN orders"), format!(":{ENTRIES}"), "nothing should be trimmed");
 
-    it.publish(10).await.expect("the publisher should make room");
+    it.publish(Overflow::DropOldest(10)).await.expect("the publisher should make room");
     assert_eq!(it.say("XLEN orders"), ":10");
 
     // If trimming doesn't free enough, the caller gets the server's error.
     it.fill_for_good();
-    assert!(matches!(it.publish(5).await, Err(NodeError::Full { .. })));
+    assert!(matches!(it.publish(Overflow::DropOldest(5)).await, Err(NodeError::Full { .. })));
     assert_eq!(it.say("XLEN orders"), ":5");
+}
+
+pub(crate) async fn a_lower_capacity_makes_room_and_loses_no_work(it: Deployment<'_, impl Node>) {
+    let ids = it.fill_with_entries().await;
+    let billing = it.consumer("billing");
+    assert!(matches!(it.publish(Overflow::Error(40)).await, Err(NodeError::Full { .. })));
+
+    it.finish(&billing, 70).await;
+    it.publish(Overflow::Error(40)).await.expect("the publisher should make room");
+    assert_eq!(it.say("XLEN orders"), ":40");
+    assert_eq!(it.finish(&billing, 30).await, ids[70..]);
 }
 
 /// The steps of "Redis Streams: Publishing".
@@ -90,7 +104,7 @@ pub(crate) async fn trimming_by_id_makes_room_and_loses_no_work(it: Deployment<'
     let lowest = ids.iter().find(|id| shown.contains(id)).expect("expected an id");
     it.shell(&format!("redis-cli -c xtrim orders minid {lowest}"));
 
-    it.publish(1_000).await.expect("the server should have room again");
+    it.publish(Overflow::Error(1_000)).await.expect("the server should have room again");
     assert!(it.shell("redis-cli -c xrange orders - + count 1").contains(&ids[70]));
     assert_eq!(it.finish(&billing, 20).await, ids[80..]);
     assert_eq!(it.finish(&shipping, 9).await, ids[91..]);

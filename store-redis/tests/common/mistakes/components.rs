@@ -12,6 +12,7 @@ use mtaio::error::FlattenErr;
 use mtaio::lease::{Lease, Once};
 use mtaio::limit::Rate;
 use mtaio::pipeline::pipeline;
+use mtaio::queue::Overflow;
 use mtaio::{CancellationToken, DynRuntime, RuntimeExt};
 use mtaio_http::server::IdempotencyLayer;
 use mtaio_jobs::{Job, JobQueue, Overlap};
@@ -52,7 +53,7 @@ impl<T: Clone + Serialize + DeserializeOwned + Send + Sync + 'static> Value for 
 /// Adds a job for the workers, and an entry for the consumer.
 pub(super) async fn add_backlog(rt: &DynRuntime, node: &RedisNode) -> Result<()> {
     queue::<Order>(rt, node, "mails")?.push(&Order::new()).await?;
-    Publisher::new(node, "orders", 100)?.publish([("item", VALUE)]).await?;
+    Publisher::new(node, "orders", Overflow::Error(100))?.publish([("item", VALUE)]).await?;
     Ok(())
 }
 
@@ -112,7 +113,9 @@ pub(super) async fn schedule(client: &Client) -> Result<()> {
 }
 
 pub(super) async fn publisher(client: &Client) -> Result<()> {
-    Publisher::new(&client.node, "orders", 100)?.publish([("item", VALUE)]).await?;
+    Publisher::new(&client.node, "orders", Overflow::Error(100))?
+        .publish([("item", VALUE)])
+        .await?;
     Ok(())
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::Result;
 use mtaio::cache::{Codec, Json, LayeredCache, Plain, Postcard};
 use mtaio::limit::Rate;
+use mtaio::queue::Overflow;
 use mtaio::settings::{Reload, SettingsFile};
 use mtaio_redis::limit::{SharedConcurrencyLimiter, SharedRateLimiter};
 use mtaio_redis::stream::Publisher;
@@ -114,7 +115,9 @@ pub(super) async fn large_scheduled_job(client: &Client) -> Result<()> {
 }
 
 pub(super) async fn large_entry(client: &Client) -> Result<()> {
-    Publisher::new(&client.node, "orders", 100)?.publish([("item", text(LARGE_SIZE))]).await?;
+    Publisher::new(&client.node, "orders", Overflow::Error(100))?
+        .publish([("item", text(LARGE_SIZE))])
+        .await?;
     Ok(())
 }
 
@@ -135,7 +138,9 @@ pub(super) async fn workers_on_a_small_node(client: &Client) -> Result<()> {
 }
 
 pub(super) async fn consumer_on_a_small_node(client: &Client) -> Result<()> {
-    Publisher::new(&client.node, "videos", 100)?.publish([("item", text(SMALL_SIZE * 2))]).await?;
+    Publisher::new(&client.node, "videos", Overflow::Error(100))?
+        .publish([("item", text(SMALL_SIZE * 2))])
+        .await?;
     consume(client, &client.small_node, "videos", "item").await
 }
 

@@ -8,6 +8,7 @@ use mtaio::cache::CacheNode;
 use mtaio::lease::Lease;
 use mtaio::limit::Rate;
 use mtaio::pipeline::pipeline;
+use mtaio::queue::Overflow;
 use mtaio::time::Backoff;
 use mtaio_jobs::{Job, JobKind, Jobs};
 use mtaio_redis::jobs::RedisJobs;
@@ -151,7 +152,7 @@ pub(super) async fn jobs(service: &Service) {
 pub(super) async fn stream(service: &Service) {
     let Service { rt, tally, .. } = service;
     let node = node(service);
-    let publisher = Publisher::new(&node, "orders", 1_000).unwrap();
+    let publisher = Publisher::new(&node, "orders", Overflow::Error(1_000)).unwrap();
     let consumer = Consumer::builder(&node, "orders", "billing").max_attempts(2);
     let consumer = consumer.backoff(Backoff::constant(ms(10))).build(rt).unwrap();
     service.watch("orders", &consumer, Consumer::stats);

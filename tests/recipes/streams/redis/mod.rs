@@ -6,6 +6,7 @@ mod worker;
 
 use anyhow::Result;
 use futures::StreamExt;
+use mtaio::queue::Overflow;
 use mtaio_redis::RedisNode;
 use mtaio_redis::stream::{Consumer, Publisher};
 
@@ -33,7 +34,9 @@ impl Shop {
         let tenant = tenant.to_string();
         let fields =
             [("customer", &*tenant), ("tenant", &*tenant), ("cents", value), ("text", value)];
-        Publisher::new(&self.node, self.stream, 1_000_000)?.publish(fields).await?;
+        Publisher::new(&self.node, self.stream, Overflow::Error(1_000_000))?
+            .publish(fields)
+            .await?;
         Ok(())
     }
 
