@@ -1,4 +1,5 @@
-// Records each job's outcome in a table. It needs `mtaio-jobs`, `serde` and `sqlx`.
+// Records each job's outcome in a table. It needs `mtaio-jobs`, `serde`, `sqlx`, and
+// `mtaio-postgres` with its `sqlx-0_9` feature.
 //
 // A job can run again after a crash, so it can record its outcome twice. Use one table per kind,
 // with the job's id as the primary key, and ignore the second insert. `finish_in` also prevents a
@@ -10,6 +11,7 @@
 
 use anyhow::Result;
 use mtaio_jobs::{FailedJob, Job, JobKind};
+use mtaio_postgres::give_up_if_invalid;
 use sqlx::PgPool;
 
 #[derive(serde::Serialize, serde::Deserialize)]
@@ -22,7 +24,8 @@ impl JobKind for Webhook {
 /// The handler.
 async fn deliver(job: Job<Webhook>, pool: PgPool) -> Result<()> {
     post(&job.0).await?;
-    record(&pool, job.id(), None).await
+    // Each retry would post again, so don't retry a row that the table rejects.
+    record(&pool, job.id(), None).await.map_err(give_up_if_invalid)
 }
 
 /// The `on_dead` hook.

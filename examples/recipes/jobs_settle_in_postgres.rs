@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use anyhow::Result;
 use mtaio_jobs::{Job, JobKind, Jobs};
-use mtaio_postgres::PushInTx;
+use mtaio_postgres::{PushInTx, give_up_if_invalid};
 use serde::{Deserialize, Serialize};
 
 struct App {
@@ -50,7 +50,12 @@ async fn place_order(app: &App, order: i64, window: Duration) -> Result<()> {
     Ok(tx.commit().await?)
 }
 
+/// The handler. A row that violates a constraint makes its job a dead job, without retries.
 async fn settle(job: Job<Settle>, app: Arc<App>) -> Result<()> {
+    update_order(&job, &app).await.map_err(give_up_if_invalid)
+}
+
+async fn update_order(job: &Settle, app: &App) -> Result<()> {
     let mut tx = app.pool.begin().await?;
     let select = sqlx::query_scalar("select state from orders where id = $1 for update");
     let state: String = select.bind(job.order).fetch_one(&mut *tx).await?;

@@ -5,7 +5,7 @@
 use std::sync::Arc;
 
 use mtaio_jobs::{Job, JobKind, Jobs};
-use mtaio_postgres::JobsInTx;
+use mtaio_postgres::{JobsInTx, give_up_if_invalid};
 use serde::{Deserialize, Serialize};
 use sqlx::PgPool;
 
@@ -23,10 +23,15 @@ impl JobKind for Bonus {
     const NAME: &str = "bonuses";
 }
 
+/// The handler. A row that violates a constraint makes its job a dead job, without retries.
 async fn credit(job: Job<Bonus>, app: Arc<App>) -> anyhow::Result<()> {
+    add_points(&job, &app).await.map_err(give_up_if_invalid)
+}
+
+async fn add_points(job: &Job<Bonus>, app: &App) -> anyhow::Result<()> {
     let mut tx = app.pool.begin().await?;
     let update = sqlx::query("update accounts set points = points + 100 where id = $1");
     update.bind(job.account).execute(&mut *tx).await?;
-    app.jobs.finish_in(&mut tx, &job).await?;
+    app.jobs.finish_in(&mut tx, job).await?;
     Ok(tx.commit().await?)
 }

@@ -1,21 +1,14 @@
-// Recognizes the permanent errors of sqlx on PostgreSQL. Pass this function to `give_up_if`.
+// A policy for sqlx's queries on PostgreSQL. It needs `mtaio-postgres` with its `sqlx-0_9` feature.
 //
-// It also treats a bad query, and a row that can't be decoded, as permanent. Otherwise, one such
-// query could open the breaker for all other queries. The codes differ on other databases. On any
-// database, an error whose `kind()` isn't `Other` is a violated constraint.
+// `is_permanent` accepts a violated constraint, a bad query, and a row that can't be decoded.
+// Otherwise, one such query could open the breaker for all other queries. Other databases have
+// other codes, so they need your own function. On any database, an error whose `kind()` isn't
+// `Other` is a violated constraint.
 
-fn is_permanent(error: &sqlx::Error) -> bool {
-    use sqlx::Error::*;
+use mtaio::Runtime;
+use mtaio::policy::{Policy, give_up_if};
+use mtaio_postgres::is_permanent;
 
-    // SQLSTATE classes: too many rows, invalid data, a violated constraint, a bad query, an
-    // exceeded size limit, and `RAISE EXCEPTION`.
-    let classes = ["21", "22", "23", "42", "54", "P0"];
-    match error {
-        Database(error) => {
-            error.code().is_some_and(|code| classes.iter().any(|class| code.starts_with(class)))
-        }
-        RowNotFound | ColumnNotFound(_) | ColumnIndexOutOfBounds { .. } => true,
-        ColumnDecode { .. } | Decode(_) | Encode(_) | TypeNotFound { .. } => true,
-        _ => false,
-    }
+fn database_policy(rt: &impl Runtime) -> Policy<sqlx::Error> {
+    Policy::standard(rt, give_up_if(is_permanent))
 }

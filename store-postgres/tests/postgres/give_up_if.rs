@@ -1,12 +1,15 @@
-//! A policy for sqlx's errors, with the predicate from the guide's page on retries.
+//! The permanent errors of an application's own queries, in a policy and in a job's handler.
 
+use std::error::Error;
 use std::io::ErrorKind;
 
-use mtaio::policy::{Policy, give_up_if};
+use diesel_async::{AsyncConnection, AsyncPgConnection, SimpleAsyncConnection};
+use mtaio::GiveUp;
+use mtaio_postgres::give_up_if_invalid;
 use mtaio_sim::Sim;
 use sqlx::{Connection, PgConnection, Row};
 
-use crate::server::Server;
+use crate::server::{Server, deadpool};
 
 include!("../../../examples/recipes/retry_sqlx_errors.rs");
 
@@ -14,7 +17,7 @@ include!("../../../examples/recipes/retry_sqlx_errors.rs");
 fn only_outages_are_retried_and_count_as_failures() {
     Sim::run(0, async |rt| {
         let attempts_and_failures = async |error: fn() -> sqlx::Error| {
-            let policy = Policy::standard(&rt, give_up_if(is_permanent));
+            let policy = database_policy(&rt);
             let result = policy.run(async |_| Err::<(), _>(error())).await;
             let stats = policy.breaker_stats().expect("the policy should have a breaker");
             (result.expect_err("the call should fail").attempts(), stats.failures)
@@ -59,4 +62,44 @@ async fn only_the_errors_that_a_query_causes_are_permanent() -> anyhow::Result<(
         assert_eq!(is_permanent(&error), expected, "{query}: {error:?}");
     }
     Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
+async fn with_each_driver_a_handler_gives_up_only_on_invalid_data() -> anyhow::Result<()> {
+    let url = Server::shared().url();
+    let sqlx = sqlx::PgPool::connect_lazy(&url)?;
+    let sqlx_0_8 = sqlx_0_8::PgPool::connect_lazy(&url)?;
+    let tokio_postgres = deadpool(&url, 1).get().await?;
+    let mut diesel = AsyncPgConnection::establish(&url).await?;
+
+    for (query, expected) in [
+        ("do $$ begin raise check_violation; end $$", (true, true)),
+        ("select 'seven'::int", (true, true)),
+        ("do $$ begin raise 'overdrawn'; end $$", (true, true)),
+        ("select from missing", (true, false)),
+        ("do $$ begin raise insufficient_privilege; end $$", (true, false)),
+        ("do $$ begin raise program_limit_exceeded; end $$", (true, false)),
+        ("do $$ begin raise deadlock_detected; end $$", (false, false)),
+    ] {
+        let found = [
+            classify(sqlx::query(query).execute(&sqlx).await.expect_err(query)),
+            classify(sqlx_0_8::query(query).execute(&sqlx_0_8).await.expect_err(query)),
+            classify(tokio_postgres.batch_execute(query).await.expect_err(query)),
+            classify(diesel.batch_execute(query).await.expect_err(query)),
+        ];
+        assert_eq!(found, [expected; 4], "{query}");
+    }
+    Ok(())
+}
+
+/// Returns whether the error is permanent, and whether a handler gives up.
+fn classify(error: impl Error + Send + Sync + 'static) -> (bool, bool) {
+    let is_permanent = is_permanent(&error);
+    let error = anyhow::Error::new(error).context("can't store the order");
+    let message = format!("{error:#}");
+
+    let error = give_up_if_invalid(error);
+    assert_eq!(format!("{error:#}"), message);
+    (is_permanent, GiveUp::is_in(&*error))
 }

@@ -66,6 +66,31 @@ async fn the_row_decides_between_the_webhook_and_the_deadline() -> Result<()> {
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
+async fn a_row_that_violates_a_constraint_does_not_block_its_key() -> Result<()> {
+    let setup = Setup::new();
+    setup.sql(
+        "create table mtaio.orders (id bigint primary key, state text check (state <> 'paid'));
+         insert into mtaio.orders values (1, 'open')",
+    );
+    let options =
+        (*setup.pool.connect_options()).clone().options([("search_path", setup.schema.name())]);
+    let jobs = Jobs::builder(&setup.rt, setup.store.clone())
+        .defaults(|queue| queue.lease(PATIENCE).backoff(mtaio::time::Backoff::constant(DAY)))
+        .register(settle)
+        .register(async |_: Job<Action>, _| anyhow::Ok(()));
+    let app = Arc::new(App { jobs: jobs.build()?, pool: sqlx::PgPool::connect_lazy_with(options) });
+
+    app.jobs.push(&Settle { order: 1, is_paid: true }).id("rejected").key(1).await?;
+    app.jobs.push(&Settle { order: 1, is_paid: false }).key(1).await?;
+    app.jobs.workers(1, app.clone()).until_idle().await.into_result()?;
+
+    assert_eq!(app.jobs.queue::<Settle>()?.status("rejected").await?.state, JobState::Dead);
+    assert_eq!(setup.sql("select state from mtaio.orders"), "expired");
+    Ok(())
+}
+
+#[tokio::test]
+#[ignore = "needs PostgreSQL"]
 async fn pushes_in_a_transaction_run_the_hook_and_only_their_snoozes_end() -> Result<()> {
     let setup = Setup::new();
     let jobs = Jobs::builder(&setup.rt, setup.store.clone())
