@@ -8,6 +8,7 @@ use bytes::Bytes;
 use http::{Request, Response};
 use http_body_util::Full;
 use mtaio::lease::Once;
+use mtaio::queue::Overflow;
 use mtaio::with_causes;
 use mtaio_http::server::IdempotencyLayer;
 use mtaio_jobs::JobQueue;
@@ -107,7 +108,8 @@ async fn jobs_and_publishers_warn_once_without_an_append_only_file_or_a_replica(
             let queue = JobQueue::<u32>::builder(name).build(&on.rt, store.clone());
             // A push would run in a task, whose thread has no recorder.
             queue.expect("valid settings").counts().await.expect("`counts` should succeed");
-            let publisher = Publisher::new(&node, name, 10).expect("valid settings");
+            let publisher =
+                Publisher::new(&node, name, Overflow::DropOldest(10)).expect("valid settings");
             publisher.publish([("number", "1")]).await.expect("`publish` should succeed");
         }
 
