@@ -2,6 +2,7 @@ use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
+use crate::causes::MAX_NAME_BYTES;
 use crate::sync::lock;
 
 /// Counts occurrences by key, to thin out a log. An emitter has no clock, so it logs whenever a
@@ -32,6 +33,13 @@ impl<K: Ord> Counts<K> {
         let count = by_key.get_mut(key).unwrap_or(others);
         *count += 1;
         count.is_power_of_two().then_some(*count)
+    }
+}
+
+impl Counts<String> {
+    /// Like [`add`](Self::add), but keeps only the start of a long name.
+    pub(super) fn add_name(&self, name: &str) -> Option<u64> {
+        self.add(&name[..name.floor_char_boundary(MAX_NAME_BYTES)])
     }
 }
 

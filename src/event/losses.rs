@@ -2,7 +2,6 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::counts::Counts;
 use super::event::AnyEvent;
-use crate::causes::MAX_NAME_BYTES;
 use crate::log;
 
 /// Counts and logs the events that an emitter's buffers and cancelled emits lose.
@@ -22,7 +21,7 @@ impl Losses {
     #[cold]
     pub(super) fn on_overflow(&self, event: &AnyEvent) {
         self.overflowed.fetch_add(1, Ordering::Relaxed);
-        if let Some(count) = self.overflows.add(key(event)) {
+        if let Some(count) = self.overflows.add_name(event.name()) {
             log::events_overflowed(event.name(), count);
         }
     }
@@ -30,7 +29,7 @@ impl Losses {
     /// Records that a subscriber was dropped with `unread` events.
     #[cold]
     pub(super) fn on_unread(&self, oldest: &AnyEvent, unread: usize) {
-        if let Some(count) = self.abandoned.add(key(oldest)) {
+        if let Some(count) = self.abandoned.add_name(oldest.name()) {
             log::events_unread(oldest.name(), unread, count);
         }
     }
@@ -38,7 +37,7 @@ impl Losses {
     /// Records that an emit was dropped before all of its handlers had finished.
     #[cold]
     pub(super) fn on_cancel(&self, event: &AnyEvent) {
-        if let Some(count) = self.cancelled.add(key(event)) {
+        if let Some(count) = self.cancelled.add_name(event.name()) {
             log::emit_cancelled(event.name(), count);
         }
     }
@@ -46,10 +45,4 @@ impl Losses {
     pub(super) fn overflowed(&self) -> u64 {
         self.overflowed.load(Ordering::Relaxed)
     }
-}
-
-/// Returns the part of an event's name that its counts keep.
-fn key(event: &AnyEvent) -> &str {
-    let name = event.name();
-    &name[..name.floor_char_boundary(MAX_NAME_BYTES)]
 }

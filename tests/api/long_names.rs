@@ -151,6 +151,26 @@ fn long_event_names_are_cut_in_the_log() {
 }
 
 #[test]
+fn long_names_of_mismatched_events_are_not_kept() {
+    if rerun_with_little_memory("long_names_of_mismatched_events_are_not_kept") {
+        return;
+    }
+
+    let log = Recorder::warnings();
+    let _subscriber = set_subscriber(log.clone());
+    let emitter = EventEmitter::new();
+    for number in 0..100 {
+        let name = name(number, 4 * MEGABYTE);
+        let listener = emitter.named(name.clone()).on(async |_: &u8| {});
+        let _ = block_on(emitter.emit_named(name, "another type"));
+        assert!(block_on(listener.off()));
+    }
+
+    assert_eq!(log.events().len(), 100);
+    assert_short(log.fields());
+}
+
+#[test]
 fn a_long_error_of_a_sink_is_cut() {
     if rerun_with_little_memory("a_long_error_of_a_sink_is_cut") {
         return;
