@@ -231,8 +231,8 @@ fn a_settings_file_has_at_most_16_mib() {
 
     let directory = TempDir::new();
     let path = directory.join("settings.json");
-    let largest = format!("{{}}{}", " ".repeat((16 << 20) - 2));
-    drop(open(&directory, &largest).unwrap());
+    fs::write(&path, format!("{{}}{}", " ".repeat((16 << 20) - 2))).unwrap();
+    drop(SettingsFile::open(&path, |text| serde_json::from_str(text)).unwrap());
 
     let settings = open(&directory, r#"{"policies": {"a": {}}}"#).unwrap();
     for bytes in [(16 << 20) + 1, 100 << 20, 400 << 20] {

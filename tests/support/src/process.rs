@@ -143,6 +143,8 @@ fn rerun_with_ulimit(test: &str, limit: &str) -> bool {
         .env("MTAIO_ULIMIT", limit)
         // Otherwise, glibc reserves 64 MiB of address space for each thread.
         .env("MALLOC_ARENA_MAX", "1")
+        // A panic deadlocks if it runs out of memory while it prints a backtrace.
+        .env("RUST_BACKTRACE", "0")
         .output()
         .expect("the shell should start");
     assert!(String::from_utf8_lossy(&output.stdout).contains(" 1 passed"), "{output:?}");
