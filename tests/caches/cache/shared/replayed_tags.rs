@@ -6,6 +6,7 @@ use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
 use mtaio_test::{first_seeds, in_virtual_time, ms, scaled};
 
+use crate::cache::shared::picky::{Picky, READ_ONLY};
 use crate::cache::shared::replays::{REPLAY, SECOND, builder};
 use crate::cache::shared::skewed::ahead_by;
 use crate::cache::shared::{Node, below, three};
@@ -19,7 +20,11 @@ async fn evict_tags(node: &Node) {
     node.node().clear(b"mtaio:v1:\0tag:").await.expect("`clear` should succeed");
 }
 
-in_virtual_time!(seeds = 10; concurrent_inserts_after_a_failed_invalidation_all_remain);
+in_virtual_time!(
+    seeds = 10;
+    concurrent_inserts_after_a_failed_invalidation_all_remain,
+    an_expired_invalidation_does_not_hide_later_values,
+);
 
 async fn concurrent_inserts_after_a_failed_invalidation_all_remain<R: Runtime>(rt: R) {
     // The first replay is due after a second.
@@ -113,4 +118,22 @@ fn the_replay_of_an_expired_tag_ends() {
         assert_eq!(loads_in_five_seconds().await, 0);
         assert_eq!(remover.stats().removals_pending, 0);
     });
+}
+
+async fn an_expired_invalidation_does_not_hide_later_values<R: Runtime>(rt: R) {
+    for (away, is_readable) in (0..3).flat_map(|away| [(away, false), (away, true)]) {
+        let nodes = &[(); 3].map(|()| Picky::new(&rt)[0].clone());
+        let [remover, other] = [(); 2]
+            .map(|()| builder(nodes).default_ttl(20 * SECOND).build(&rt).expect("valid settings"));
+        nodes[away].reject(READ_ONLY);
+        nodes[away].node.set_link(if is_readable { Link::Up } else { Link::Down });
+        remover.invalidate_tag("one").await.expect("two nodes are up");
+        rt.sleep(300 * SECOND).await;
+
+        for (writer, reader, value) in [(&other, &remover, 7), (&remover, &other, 8)] {
+            writer.insert(&1, &value).await.expect("two nodes are up");
+            assert_eq!(reader.get(&1).await.ok(), Some(Some(value)), "{away}, {is_readable}");
+            join_all([writer.settled(), reader.settled()]).await;
+        }
+    }
 }

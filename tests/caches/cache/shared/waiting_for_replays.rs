@@ -3,7 +3,9 @@
 use std::pin::pin;
 
 use futures::future::join;
-use mtaio::cache::{DistributedCache, FaultNode, LayeredCache, Link, NodeFaults, ReplayError};
+use mtaio::cache::{
+    DistributedCache, FaultNode, LayeredCache, Link, MemoryNode, NodeFaults, ReplayError,
+};
 use mtaio::monitor::Registry;
 use mtaio::time::timeout;
 use mtaio::{DynRuntime, Runtime, RuntimeExt};
@@ -239,6 +241,36 @@ fn an_overflow_of_removals_fails_it() {
         assert_eq!(earlier.await, Ok(()));
         assert_eq!(build().get(&key).await.unwrap(), None);
         assert!(remover.replayed().await.is_err());
+    });
+}
+
+#[test]
+fn old_removals_make_room_for_new_ones() {
+    Sim::run(0, |rt| async move {
+        let memory = MemoryNode::new(&rt, 64 << 20).unwrap();
+        let node = FaultNode::new(&rt, memory, NodeFaults::new()).unwrap();
+        let link = FaultNode::new(&rt, node.clone(), NodeFaults::new()).unwrap();
+        let builder = || DistributedCache::<String, u64>::builder().namespace("mtaio");
+        let remover = builder().node("ada", link.clone()).build(&rt).unwrap();
+        let other = builder().node("ada", node).build(&rt).unwrap();
+        let key = |number: u32| number.to_string().repeat(1 << 20);
+
+        link.set_link(Link::Down);
+        for number in 0..7 {
+            remover.remove(&key(number)).await.unwrap_err();
+        }
+        rt.sleep(HOUR).await;
+        for number in 7..9 {
+            other.insert(&key(number), &7).await.unwrap();
+            remover.remove(&key(number)).await.unwrap_err();
+        }
+        let stats = remover.stats();
+        assert_eq!((stats.removals_pending, stats.removals_discarded), (7, 2));
+
+        link.set_link(Link::Up);
+        let replayed = remover.replayed().await;
+        assert_eq!(other.get_many(&[key(7), key(8)]).await.unwrap(), [None; 2]);
+        assert_eq!(replayed, Ok(()));
     });
 }
 
