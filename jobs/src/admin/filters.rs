@@ -198,11 +198,10 @@ pub(super) fn parse_criteria(
         }
         _ => Err(Failure::invalid("delay_reason", &name, "it only with `state=delayed`")),
     };
-    let search = search.map(|text| check_text("search", text)).transpose()?;
     Ok(Criteria {
         key: key.map(|key| check_name("key", key)).transpose()?,
         error_contains: error.map(|text| check_text("error", text)).transpose()?,
-        search: search.as_deref().map(ErrorSearch::new),
+        search: search.map(parse_search).transpose()?,
         error_patterns: Vec::from_iter(
             pattern.map(|text| check_text("error_pattern", text)).transpose()?,
         ),
@@ -215,6 +214,11 @@ fn check_text(field: &str, text: String) -> Result<String, Failure> {
         return Ok(text);
     }
     Err(Failure::invalid(field, &text, format_args!("up to {MAX_TEXT} bytes")))
+}
+
+fn parse_search(text: String) -> Result<ErrorSearch, Failure> {
+    let text = check_text("search", text)?;
+    ErrorSearch::new(&text).ok_or_else(|| Failure::invalid("search", &text, "more than whitespace"))
 }
 
 fn parse_spread(text: &str) -> Result<Duration, Failure> {

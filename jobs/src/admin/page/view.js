@@ -14,8 +14,8 @@ function readView() {
 let view = readView();
 
 const toQuery = values => String(new URLSearchParams(Object.entries(values).filter(([, value]) => value != null)));
-/** The query of a request with filters. An escape may stand for a character, or be part of the error, so it matches both. */
-const filterQuery = ({ error, ...others }) => toQuery({ ...others, search: error?.replace(ESCAPE, '*') });
+/** The query of a request with filters. */
+const filterQuery = ({ error, ...others }) => toQuery({ ...others, search: error });
 const fragmentWith = changes => `#${toQuery({ ...view, ...changes })}`;
 const link = (changes, text, attributes) => create('a', { href: fragmentWith(changes), ...attributes }, text);
 

@@ -8,7 +8,7 @@ use smol::block_on;
 use super::input::{find_job, search};
 use super::page::leave;
 use super::server::serve;
-use super::{admin_of, encode, get, give_up_on_all, queue};
+use super::{admin_of, encode, error, get, give_up_on_all, kill, post, queue};
 
 const ERROR: &str = "provider 7 is down:\n  status 503";
 
@@ -26,6 +26,38 @@ fn a_search_is_lenient_and_the_error_filter_is_exact() {
                 assert_eq!(get(&admin, &path).await["count"], expected, "{path}");
             }
         }
+    });
+}
+
+#[test]
+fn an_escape_finds_only_the_errors_that_show_it() {
+    Sim::run(0, async |rt| {
+        let mails = queue(&rt, "mails");
+        for error in ["got \x1b", r"got \u{1b}", "got x", "got \u{202e}", "got \r", "got\r\nit"] {
+            kill(&mails, error, 1).await;
+        }
+        let admin = admin_of(&mails).build().unwrap();
+
+        for (text, expected) in
+            [(r"got \u{1b}", 2), (r"\u{202e}", 1), (r"\u{d}", 1), ("got it", 1), (r"\u{0}", 0)]
+        {
+            let path = format!("/queues/mails/count?state=dead&search={}", encode(text));
+            assert_eq!(get(&admin, &path).await["count"], expected, "{text}");
+        }
+    });
+}
+
+/// A script whose variables are unset sends this for `search=$PROVIDER+$STATUS`.
+#[test]
+fn a_blank_search_removes_nothing() {
+    Sim::run(0, async |rt| {
+        let mails = queue(&rt, "mails");
+        kill(&mails, "bug", 1).await;
+        let admin = admin_of(&mails).allow_actions().build().unwrap();
+
+        let reply = post(&admin, "/queues/mails/bulk/remove?state=dead&search=+").await;
+        assert_eq!(reply, error(400, r#"invalid `search`: " ", expected more than whitespace"#));
+        assert_eq!(mails.counts().await.unwrap().dead, 1);
     });
 }
 
@@ -53,6 +85,7 @@ pub(super) fn copied_and_typed_text_is_found(browser: &mut Browser) {
         ("#find-error", "error", "Provider", "mail-1"),
         ("#find-error", "error", &headline, "mail-1"),
         ("#find-error", "error", r"\u{1b}[1mred", r"a\u{9}b"),
+        ("#find-error", "error", r"\u{1b}", r"a\u{9}b"),
         ("#find-key", "key", " mail-1 ", "mail-1"),
         ("#find-group", "group", "mail-1 ", "mail-1"),
     ] {
