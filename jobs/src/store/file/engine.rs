@@ -57,11 +57,7 @@ impl Engine {
         let backend = catch_panic(|| open_file(&disk))??;
         let mut engine = Self { database: None, backend, disk, session: 0 };
         let session = engine.transaction(0, |rows| {
-            let found = u32::try_from(number(rows, FORMAT_KEY)?).unwrap_or(u32::MAX);
-            if !(FIRST_FORMAT..=FORMAT).contains(&found) {
-                return Err(StoreError::Newer { found, supported: FORMAT });
-            }
-            if found < FORMAT {
+            if supported_format(rows)? < FORMAT {
                 put(rows, FORMAT_KEY, FORMAT.into())?;
             }
 
@@ -240,7 +236,8 @@ fn begin(database: &Database) -> Result<WriteTransaction, StoreError> {
     Ok(transaction)
 }
 
-/// Turns an empty database into a job store, and rejects one that belongs to another program.
+/// Turns an empty database into a job store, and rejects one that belongs to another program or to
+/// a newer release.
 fn claim(database: &Database) -> Result<(), StoreError> {
     let transaction = begin(database)?;
     let tables = transaction.list_tables().map_err(store_error)?.count();
@@ -250,7 +247,9 @@ fn claim(database: &Database) -> Result<(), StoreError> {
     if !has_format && tables > 0 {
         return Err(foreign_database());
     }
-    if !has_format {
+    if has_format {
+        supported_format(&rows)?;
+    } else {
         put(&mut rows, FORMAT_KEY, FORMAT.into())?;
     }
     drop(rows);
@@ -258,6 +257,14 @@ fn claim(database: &Database) -> Result<(), StoreError> {
         transaction.abort().map_err(store_error)
     } else {
         transaction.commit().map_err(store_error)
+    }
+}
+
+/// Returns the format of the rows, or an error if this release can't read it.
+fn supported_format(rows: &FileRows<'_>) -> Result<u32, StoreError> {
+    match u32::try_from(number(rows, FORMAT_KEY)?).unwrap_or(u32::MAX) {
+        found @ FIRST_FORMAT..=FORMAT => Ok(found),
+        found => Err(StoreError::Newer { found, supported: FORMAT }),
     }
 }
 

@@ -114,7 +114,7 @@ impl FileStore {
     /// - [`StoreError::InUse`] if another process, or another store in this one, has it open.
     /// - [`StoreError::File`] if the file or its reserve can't be opened or created.
     /// - [`StoreError::Damaged`] if the file is corrupt or isn't a job store. It is left unchanged.
-    /// - [`StoreError::Newer`] if a newer release wrote it.
+    /// - [`StoreError::Newer`] if a newer release wrote it. It is left unchanged too.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, StoreError> {
         Self::on(Arc::new(SystemDisk::new(path.as_ref())), Threading::PoolOrOwnThread)
     }

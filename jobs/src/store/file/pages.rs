@@ -132,8 +132,9 @@ impl Pages {
             self.find_roots().len()
         });
 
-        // If no root is left, rely on the fact that a region's header holds no rows.
-        let is_data = |number| self.leaf(number).is_some();
+        // If no root is left, rely on the fact that a region's header holds no rows. Its first
+        // page can look like an empty leaf.
+        let is_data = |number| self.leaf(number).is_some_and(|(_, rows)| !rows.is_empty());
         match roots_without.cmp(&roots_with) {
             Ordering::Greater => without,
             Ordering::Equal if (1..=with).any(is_data) => without,

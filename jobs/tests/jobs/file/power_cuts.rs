@@ -36,6 +36,22 @@ fn the_file_opens_after_a_power_cut_while_it_grows() {
     }
 }
 
+/// redb commits, and truncates the file, as it closes it.
+#[test]
+fn confirmed_jobs_survive_a_power_cut_while_the_file_closes() {
+    for seed in 0..if is_soak() { 200 } else { 20 } {
+        Sim::run(seed, |rt| async move {
+            let disk = MemoryDisk::new();
+            let queue = open(&rt, &disk);
+            push(&queue, &["a", "b"]).await;
+            disk.fail_after(seed % 20);
+            drop(queue);
+            disk.crash(&rt);
+            assert_eq!(open(&rt, &disk).counts().await.unwrap().jobs(), 2);
+        });
+    }
+}
+
 #[test]
 fn confirmed_jobs_survive_two_power_cuts_in_a_row() {
     Sim::run(0, |rt| async move {

@@ -11,6 +11,7 @@ use redb::{Database, ReadableTable, TableDefinition};
 use crate::file::files::Folder;
 use crate::file::formats::sample;
 use crate::support::direct::{DECADES, Direct, grouped, ids, job, job_with, replacing};
+use crate::support::stores::{builder, push};
 
 pub(crate) fn open<R: Runtime>(rt: &R, file: &Path) -> Direct {
     Direct::new(rt, FileStore::open(file).unwrap())
@@ -116,6 +117,8 @@ fn a_newer_format_is_neither_opened_nor_recovered() {
     let folder = Folder::new();
     fs::write(folder.file(), sample("format_2")).unwrap();
     format(&folder.file(), Some(3));
+    let before = fs::read(folder.file()).unwrap();
+
     mtaio_tokio::block_on(async |rt| {
         let recovered =
             FileStore::recover(&rt, folder.file(), folder.file().with_file_name("new.db"));
@@ -124,6 +127,7 @@ fn a_newer_format_is_neither_opened_nor_recovered() {
         }
     })
     .unwrap();
+    assert!(fs::read(folder.file()).unwrap() == before, "the file should be unchanged");
 }
 
 /// Stores something in every table of format 2, and leaves four attempts running.
@@ -220,6 +224,38 @@ fn both_layouts_are_recovered_without_their_header() {
             expect_all_features(&open(&rt, &new)).await;
         })
         .unwrap();
+    }
+}
+
+/// Where a large page can start depends on the layout.
+#[test]
+fn a_large_job_is_recovered_from_both_layouts_without_a_header_or_a_root() {
+    const BRANCH: u8 = 2;
+    let large = "x".repeat(10_000);
+    let contains = |bytes: &[u8], part: &[u8]| bytes.windows(part.len()).any(|found| found == part);
+
+    for name in ["format_2", "format_2_closed"] {
+        let folder = Folder::new();
+        fs::write(folder.file(), sample(name)).unwrap();
+        let new = folder.file().with_file_name("new.db");
+
+        mtaio_tokio::block_on(async |rt| {
+            let store = FileStore::open(folder.file()).unwrap();
+            push(&builder("large").build(&rt, store).unwrap(), &[&large]).await;
+
+            let mut file = fs::read(folder.file()).unwrap();
+            for (number, page) in file.chunks_mut(4_096).enumerate() {
+                // The page with the table's name holds its root.
+                if number == 0 || page[0] == BRANCH || contains(&page[..64], b"jobs") {
+                    page.fill(0);
+                }
+            }
+            fs::write(folder.file(), file).unwrap();
+            FileStore::recover(&rt, folder.file(), &new).unwrap();
+        })
+        .unwrap();
+
+        assert!(contains(&fs::read(&new).unwrap(), large.as_bytes()), "{name}");
     }
 }
 
