@@ -1,6 +1,6 @@
 //! The push options of schedules, and expressions with six fields.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use mtaio::{CancellationToken, ConfigError};
 use mtaio_jobs::{JobKind, Jobs, MemoryStore, Overlap, Priority, Push, ScheduleBuilder, testing};
@@ -113,12 +113,16 @@ fn a_run_that_becomes_due_during_a_slow_push_is_not_lost() {
 
 /// Returns the first match after 2025 begins, which is on a Wednesday.
 fn first_match(expression: &str) -> Result<Duration, ConfigError> {
+    next_match(expression, day(0, 0))
+}
+
+fn next_match(expression: &str, start: SystemTime) -> Result<Duration, ConfigError> {
     Sim::run(0, async |sim| {
-        let clock = WallClock::wrap(&sim, day(0, 0));
+        let clock = WallClock::wrap(&sim, start);
         let jobs = Jobs::<()>::builder(&clock, MemoryStore::new()).declare::<Report>().build()?;
         let next =
             jobs.schedule(expression, |_| Report)?.overlap(Overlap::Queue).start()?.next().unwrap();
-        Ok(next.duration_since(day(0, 0)).unwrap())
+        Ok(next.duration_since(start).unwrap())
     })
 }
 
@@ -159,6 +163,65 @@ fn six_fields_that_could_mean_two_things_are_rejected() {
         assert!(error.starts_with(message), "{error}");
     }
     assert!(first_match("0 9 * * 1-5").is_ok());
+}
+
+/// Returns the days of a week on which a field for the day of the week matches, with Sunday as 0.
+fn weekdays(field: &str) -> Result<Vec<u64>, ConfigError> {
+    let mut days = Vec::new();
+    for weekday in 0..7 {
+        // The fifth day of 2025 is a Sunday.
+        let midnight = day(0, 0) + secs((4 + weekday) * 86_400);
+        if next_match(&format!("0 3 * * {field}"), midnight)? == secs(3 * 3_600) {
+            days.push(weekday);
+        }
+    }
+    Ok(days)
+}
+
+#[test]
+fn each_form_of_a_weekday_keeps_its_days() {
+    let forms: [(&str, &[u64]); 22] = [
+        ("*", &[0, 1, 2, 3, 4, 5, 6]),
+        ("0", &[0]),
+        ("7", &[0]),
+        ("sun", &[0]),
+        ("1-5", &[1, 2, 3, 4, 5]),
+        ("5-7", &[0, 5, 6]),
+        ("FRI-SUN", &[0, 5, 6]),
+        ("SAT,SUN", &[0, 6]),
+        ("*/2", &[0, 2, 4, 6]),
+        ("*/3", &[0, 3, 6]),
+        ("/2", &[0, 2, 4, 6]),
+        ("0/1", &[0, 1, 2, 3, 4, 5, 6]),
+        ("0/2", &[0, 2, 4, 6]),
+        ("SUN/3", &[0, 3, 6]),
+        ("7/2", &[0]),
+        ("2/2", &[2, 4, 6]),
+        ("MON/4", &[1, 5]),
+        ("1-6/2", &[1, 3, 5]),
+        ("1-7/2", &[0, 1, 3, 5]),
+        ("1-7/1", &[0, 1, 2, 3, 4, 5, 6]),
+        ("MON-SAT/2", &[1, 3, 5]),
+        ("MON-SUN/2", &[0, 1, 3, 5]),
+    ];
+    let mut expected = Vec::new();
+    let mut found = Vec::new();
+    for (field, days) in forms {
+        expected.push((field, Ok(days.to_vec())));
+        found.push((field, weekdays(field)));
+    }
+    assert_eq!(found, expected);
+}
+
+#[test]
+fn a_step_from_a_weekday_that_could_reach_sunday_is_rejected() {
+    for field in ["1/1", "1/2", "1/3", "1/6", "6/1", "mon/2", "THU/3", "2,5/2", "5/2#L", "5/2L"] {
+        let error = first_match(&format!("0 3 * * {field}")).unwrap_err();
+        assert_eq!(error.field(), "day of the week", "{field}");
+    }
+
+    let error = first_match("TZ=Europe/Berlin 0 3 * * MON/2").unwrap_err().to_string();
+    assert!(error.contains("MON/2, expected a range such as 1-7/2 with Sunday"), "{error}");
 }
 
 #[test]
