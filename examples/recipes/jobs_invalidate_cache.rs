@@ -2,10 +2,12 @@
 // the removal. It needs `mtaio-jobs`, `serde`, `sqlx`, and `mtaio-postgres` with its `sqlx-0_9`
 // feature.
 //
-// Long delays between the job's retries do no harm, because the worker's cache also replays a
-// failed removal as soon as the cache server is back. During a cache outage, each job stays in the
-// queue for up to 70 minutes. The default `max_jobs` is then enough for about 230 writes per
-// second.
+// Keep the backoff short. The worker's cache replays a failed removal as soon as the cache server
+// is back, but it forgets that removal in a restart. Readers then get the old value until the job's
+// next attempt.
+//
+// During a cache outage, each job stays in the queue for up to 70 minutes, and is retried every
+// 10 s if the workers keep up. The default `max_jobs` is enough for about 230 writes per second.
 //
 // With replicas, `remove` succeeds even while one replica is down, and the job ends. If the process
 // then crashes, that replica can keep the old value. Still, don't make the job wait for `replayed`,
@@ -17,7 +19,7 @@ use std::time::Duration;
 use anyhow::Result;
 use mtaio::cache::LayeredCache;
 use mtaio::time::Backoff;
-use mtaio_jobs::{Job, JobExt, JobKind, JobQueueBuilder, Jobs};
+use mtaio_jobs::{Job, JobKind, JobQueueBuilder, Jobs};
 use mtaio_postgres::PushInTx;
 use serde::{Deserialize, Serialize};
 
@@ -35,19 +37,20 @@ struct Invalidate {
 impl JobKind for Invalidate {
     const NAME: &str = "invalidate";
 
-    // The last attempt comes after 70 minutes, when the cache's TTL of an hour has passed.
+    // The handler ends the job by its age, so the attempts have no limit.
     fn configure(queue: JobQueueBuilder<Self>) -> JobQueueBuilder<Self> {
         let backoff =
-            Backoff::exponential(Duration::from_secs(5)).with_max(Duration::from_secs(600));
-        queue.backoff(backoff).max_attempts(14)
+            Backoff::exponential(Duration::from_secs(5)).with_max(Duration::from_secs(10));
+        queue.backoff(backoff).max_attempts(u32::MAX)
     }
 }
 
 /// The job's handler.
 async fn invalidate(job: Job<Invalidate>, app: Arc<App>) -> Result<()> {
     match app.names.remove(&job.user).await {
-        // Don't leave a dead job: at `max_dead`, they would make every push fail.
-        Err(error) if job.is_last_attempt() => {
+        // The cache's TTL of an hour has passed. Don't leave a dead job: at `max_dead`, they would
+        // make every push fail.
+        Err(error) if job.age() > Duration::from_mins(70) => {
             eprintln!("user {} has expired instead: {error}", job.user);
         }
         removed => removed?,
