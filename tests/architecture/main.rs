@@ -52,7 +52,7 @@ const POLICY: Order = &[
 ];
 
 const JOBS: Order = &[
-    &["sync", "validate"],
+    &["handler_result", "sync", "validate"],
     &["store"],
     &["error", "log"],
     &["format"],

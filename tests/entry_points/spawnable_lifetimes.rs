@@ -64,10 +64,10 @@ fn policies() {
             [policy] policy.wrap(echo)("ada").await.unwrap();
             [cache, plain] cache.get_or_load(&"ada", || plain.run(async |_| Ok::<_, Word>("ada"))).await.unwrap();
             [hosts, policy] hosts.run(&policy, async |host, _| echo(*host).await).await.unwrap();
-            [hosts, policy] hosts.run(&policy.with_cost(&Cost::new(1)), |host, _| echo(*host)).await.unwrap();
-            [hosts, policy] hosts.run_unhedged(&policy, |host, _| echo(*host)).await.unwrap();
+            [hosts, policy] hosts.run(&policy.with_cost(&Cost::new(1)), |host: Arc<Word>, _| echo(*host)).await.unwrap();
+            [hosts, policy] hosts.run_unhedged(&policy, |host: Arc<Word>, _| echo(*host)).await.unwrap();
             [hosts, policy] hosts.run_once(&policy, |host, _| echo(*host)).await.unwrap();
-            [hosts, policy] hosts.run_once_with(&policy, |_| false, |host, _| echo(*host)).await.unwrap();
+            [hosts, policy] hosts.run_once_with(&policy, |_| false, |host: Arc<Word>, _| echo(*host)).await.unwrap();
             [policy] policy.run_stream(async |_| Ok(stream::once(echo("ada")))).await.unwrap().boxed().next().await.unwrap().unwrap();
             [hosts, policy] {
                 let open = async |host: Arc<Word>, _| Ok(stream::once(echo(*host)));

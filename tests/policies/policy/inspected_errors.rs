@@ -27,7 +27,7 @@ async fn give_ups_do_not_move_calls_to_the_backup<R: Runtime>(rt: R) {
             endpoints.run(&policy, |_, _| ready(Err::<(), _>(error()))).await.unwrap_err();
         }
 
-        let host = endpoints.run(&policy, |host, _| ready(Ok(*host))).await.unwrap();
+        let host = endpoints.run(&policy, async |host, _| Ok(*host)).await.unwrap();
         assert_eq!(host, expected);
     }
 }

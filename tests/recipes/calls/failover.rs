@@ -88,7 +88,10 @@ async fn requests_that_fail_in_both_regions_harm_no_others() {
     let client = Client::new(&rt()).unwrap();
     US.poison(Fault::Fail, 1_000..1_005);
     let get = async |id: u32| {
-        client.regions.run(&client.policy, |host, _| Service(*host).call(id.into())).await
+        client
+            .regions
+            .run(&client.policy, async |host, _| Service(*host).call(id.into()).await)
+            .await
     };
     assert_survives_bad_items(EU, get).await;
 }

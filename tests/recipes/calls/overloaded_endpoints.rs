@@ -39,7 +39,7 @@ impl Client {
     }
 
     async fn get(&self, id: u32) -> Result<(), PolicyError<anyhow::Error>> {
-        self.regions.run(&self.policy, |host, _| Service(*host).call(id.into())).await
+        self.regions.run(&self.policy, async |host, _| Service(*host).call(id.into()).await).await
     }
 
     /// Returns how many of 2,000 concurrent calls of 900 ms succeed. The regions could serve all.
@@ -58,8 +58,7 @@ fn after_a_slowdown(seed: u64, load: f64, client: fn(&Sim) -> anyhow::Result<Cli
         let call = || {
             let client = Arc::clone(&client);
             let regions = regions.clone();
-            let attempt =
-                move |host: Arc<&'static str>, _| async move { regions.call(&host).await };
+            let attempt = async move |host: Arc<&'static str>, _| regions.call(&host).await;
             async move { client.regions.run(&client.policy, attempt).await.is_ok() }
         };
         regions.after_a_slowdown(load, call).await
@@ -87,8 +86,7 @@ fn fleet_after_a_slowdown(timeout: Duration) -> [f64; 6] {
         let call = || {
             let client = Arc::clone(&fleet[turn.replace(turn.get() + 1) % fleet.len()]);
             let regions = regions.clone();
-            let attempt =
-                move |host: Arc<&'static str>, _| async move { regions.call(&host).await };
+            let attempt = async move |host: Arc<&'static str>, _| regions.call(&host).await;
             async move { client.regions.run(&client.policy, attempt).await.is_ok() }
         };
         regions.shares_from(120, 0.65, call).await

@@ -36,7 +36,7 @@ impl Retryable for Failure {
 async fn call(rt: &Rt, hosts: &Endpoints<char>, result: Result<(), Failure>) -> Option<char> {
     let retry = Retry::builder().only_retryable().max_attempts(1).build().unwrap();
     let policy = Policy::builder(rt).retry(retry).build().unwrap();
-    hosts.run(&policy, |host, _| async move { result.map(|()| *host) }).await.ok()
+    hosts.run(&policy, async |host, _| result.map(|()| *host)).await.ok()
 }
 
 #[test]

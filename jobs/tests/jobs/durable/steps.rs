@@ -182,7 +182,7 @@ fn a_step_costs_one_write_and_concurrent_steps_share_it() {
         let run = queue.run(4, async |job: Job<u32>| {
             try_join_all(["a", "b", "c"].map(|name| job.step(name, async |_| anyhow::Ok(0))))
                 .await?;
-            job.step("d", async |_| anyhow::Ok(0)).await
+            job.step("d", async |_| anyhow::Ok(0)).await.map(drop)
         });
         assert_eq!(run.until_empty().await.succeeded, 4);
         let writes = spy.step_writes();

@@ -8,7 +8,7 @@ use http::Request;
 use mtaio::monitor::{Page, Registry};
 use mtaio_jobs::admin::Admin;
 use mtaio_jobs::store::{QueueInfo, StoreError, StoreFuture};
-use mtaio_jobs::{Jobs, MemoryStore, Overlap};
+use mtaio_jobs::{Job, Jobs, MemoryStore, Overlap};
 use mtaio_runtime::RuntimeExt;
 use mtaio_sim::Sim;
 use mtaio_test::log::set_subscriber;
@@ -75,18 +75,6 @@ fn the_live_page_names_the_kind_that_fills_the_pool() {
 }
 
 #[test]
-fn a_handler_that_returns_a_nested_result_gets_a_warning() {
-    let notes = Notes::default();
-    let _guard = set_subscriber(spans_to(&notes));
-    Sim::run(0, async |sim| {
-        let nested = async |job, app| anyhow::Ok(handle::<1>(job, app).await);
-        let jobs = Jobs::builder(&sim, MemoryStore::new()).register(handle::<0>).register(nested);
-        jobs.build().unwrap();
-    });
-    assert!(matches!(&notes.all()[..], [warning] if warning.contains("nested Result")));
-}
-
-#[test]
 fn an_outage_is_logged_once_per_pool() {
     let notes = Notes::default();
     let _guard = set_subscriber(spans_to(&notes));
@@ -101,6 +89,56 @@ fn an_outage_is_logged_once_per_pool() {
         store.state().error = None;
         assert_eq!(workers.await.unwrap().succeeded, 1);
     });
+}
+
+const OUTAGE: [&str; 2] =
+    ["WARN a call to the job store failed and will be retried", "INFO the job store has recovered"];
+
+/// Returns the lines about outages, after the store has been down and then up for these times.
+fn log_of_outages(is_pool: bool, outages: &[(Duration, Duration)]) -> Vec<String> {
+    let notes = Notes::default();
+    let _guard = set_subscriber(spans_to(&notes));
+    Sim::run(0, async |sim| {
+        let store = Proxy::new(MemoryStore::new());
+        let (jobs, app) = (eight_kinds(&sim, store.clone()).build().unwrap(), App::new(&sim));
+        let queue = jobs.queue::<K<3>>().unwrap().clone();
+        let _workers = if is_pool {
+            sim.spawn(jobs.workers(4, app).into_future())
+        } else {
+            sim.spawn(async move { queue.run(4, async |_: Job<K<3>>| anyhow::Ok(())).await })
+        };
+
+        for &(down, up) in outages {
+            // The workers call the store for this job, but only once it is down.
+            let push = jobs.push(&K::<3>(work(0))).delay(down / 2).await;
+            push.unwrap();
+            store.state().error = Some(|| StoreError::unavailable("down"));
+            sim.sleep(down).await;
+            store.state().error = None;
+            sim.sleep(up).await;
+        }
+        sim.sleep(secs(30)).await;
+    });
+    notes.all().into_iter().filter(|note| note.contains("the job store")).collect()
+}
+
+#[test]
+fn a_recovery_is_logged_once_and_the_next_outage_is_logged_again() {
+    let outages = [(secs(1), secs(4)); 2];
+    assert_eq!(log_of_outages(true, &outages), OUTAGE.repeat(2));
+
+    // A run that has no pool logs each of its failed calls.
+    let mut lines = log_of_outages(false, &outages);
+    lines.dedup();
+    assert_eq!(lines, OUTAGE.repeat(2));
+    assert_eq!(log_of_outages(false, &[]), [""; 0]);
+}
+
+#[test]
+fn a_flapping_store_does_not_flood_the_log_of_a_pool() {
+    let lines = log_of_outages(true, &[(secs(1) / 10, secs(1) / 5); 100]);
+    assert!(lines.len() <= 16, "expected up to four lines in 10 s: {lines:?}");
+    assert_eq!(lines.last().unwrap(), OUTAGE[1]);
 }
 
 #[test]

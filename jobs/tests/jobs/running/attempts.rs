@@ -236,7 +236,10 @@ fn a_spawned_job_that_blocks_stalls_no_other() {
         let queue: JobQueue<u32> = builder("tests").build(&rt, MemoryStore::new()).unwrap();
         queue.push_all([0, 1].iter().map(|n| queue.push(n))).await.unwrap();
         let barrier = Arc::new(Barrier::new(2));
-        let run = queue.run(2, async move |_| anyhow::Ok(barrier.wait().is_leader()));
+        let run = queue.run(2, async move |_| {
+            barrier.wait();
+            anyhow::Ok(())
+        });
         assert_eq!(run.spawned().until_empty().await.succeeded, 2);
     });
 }

@@ -1,7 +1,6 @@
 //! The warnings about mistakes that compile.
 
 use std::future::pending;
-use std::io;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use anyhow::Result;
@@ -64,24 +63,6 @@ fn each_push_calls_prepare_once() {
 
         jobs.push(&Sharded).await?;
         assert_eq!(CALLS.load(Ordering::Relaxed), 3);
-        Ok(())
-    });
-}
-
-#[test]
-fn a_handler_that_ends_in_unblock_is_warned_of_the_missing_question_mark() {
-    assert_warns(&[r#"add the missing `?` queue="mail""#; 2], async |sim| {
-        let render = || Err::<(), _>(io::Error::other("no template"));
-        let builder = || Jobs::builder(&sim, MemoryStore::new());
-        builder()
-            .register(async move |_: Job<Mail>, rt: Sim| anyhow::Ok(rt.unblock(render).await??))
-            .build()?;
-
-        let jobs = builder()
-            .register(async move |_: Job<Mail>, rt: Sim| rt.unblock(render).await)
-            .build()?;
-        let run = jobs.queue::<Mail>()?.run(1, async |_: Job<Mail>| sim.unblock(render).await);
-        run.until_idle().await.into_result()?;
         Ok(())
     });
 }

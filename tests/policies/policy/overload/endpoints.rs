@@ -37,7 +37,7 @@ fn assert_survives_a_rush(name: &str, deadline_millis: u64, configure: Configure
 
         let call = |remote: Remote| {
             let (policy, endpoints) = (Arc::clone(&policy), endpoints.clone());
-            let attempt = move |_: Arc<()>, _| async move { remote.call().await };
+            let attempt = async move |_: Arc<()>, _| remote.call().await;
             async move { endpoints.run(&*policy, attempt).await.is_ok() }
         };
         let timeline = traffic.run(&rt, call).await;

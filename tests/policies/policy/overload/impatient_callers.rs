@@ -44,7 +44,7 @@ async fn share_after_a_slowdown(rt: Sim, limit: Duration, patience: Patience) ->
         }
 
         let spawner = rt.clone();
-        let attempt = move |service: Arc<Service>, _| async move {
+        let attempt = async move |service: Arc<Service>, _| {
             let work = spawner.spawn_isolated(async move { service.call().await });
             work.detach_on_drop().await.unwrap()
         };

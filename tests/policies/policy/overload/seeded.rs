@@ -151,7 +151,7 @@ impl Case {
                         items.try_collect::<Vec<_>>().await.is_ok()
                     }
                     CallKind::Endpoints => {
-                        let attempt = move |_: Arc<()>, _| async move { remote.call().await };
+                        let attempt = async move |_: Arc<()>, _| remote.call().await;
                         endpoints.run(&*policy, attempt).await.is_ok()
                     }
                 }

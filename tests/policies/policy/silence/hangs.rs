@@ -114,7 +114,7 @@ fn if_all_endpoints_hang_calls_soon_find_the_one_that_recovers() {
             let policy = standard(&rt);
 
             let callers = Callers { during: recovery + secs(30), ..CALLERS };
-            let call = async |_| hosts.run(&policy, |host, _| host.call()).await;
+            let call = async |_| hosts.run(&policy, async |host, _| host.call().await).await;
             let tally = callers.run(&rt, call).await.arrived(recovery + secs(5)..);
             assert!(tally.served + 1 >= tally.total(), "only a probe should be lost: {tally:?}");
         });

@@ -87,7 +87,7 @@ fn an_endpoint_that_only_gets_losing_hedges_is_not_ejected() {
         let policy = standard(&rt);
         policy.apply(&PolicySettings { budget: None, ..hedging(ms(1_600)) }).unwrap();
 
-        let call = async |_| hosts.run(&policy, |host, _| host.call()).await;
+        let call = async |_| hosts.run(&policy, async |host, _| host.call().await).await;
         PATIENT.run(&rt, call).await.assert_served(..);
         let backup = &hosts.stats().endpoints[1];
         assert_eq!((backup.attempts, backup.ejections), (300, 0));

@@ -9,7 +9,6 @@ mod rules;
 use std::io;
 use std::time::Duration;
 
-use futures::FutureExt;
 use mtaio::Runtime;
 use mtaio::policy::{Always, CircuitBreaker, Endpoints, HedgeSettings, Policy, PolicySettings};
 use mtaio_test::callers::Dependency;
@@ -59,9 +58,9 @@ impl Guard {
             Self::Breaker(breaker) => breaker.run(dependency.call()).await.map_err(drop),
             Self::Policy(policy) => policy.run(|_| dependency.call()).await.map_err(drop),
             Self::Endpoints(hosts, policy) => {
-                let call = hosts.run(policy, |host, _| match *host {
-                    0 => dependency.call().boxed(),
-                    _ => async { Ok(()) }.boxed(),
+                let call = hosts.run(policy, async |host, _| match *host {
+                    0 => dependency.call().await,
+                    _ => Ok(()),
                 });
                 call.await.map_err(drop)
             }

@@ -105,7 +105,7 @@ impl World {
         let (endpoints, policy) = (self.endpoints.clone(), self.policy.clone());
         let (plan, latency) = (Arc::clone(&self.plan), self.latency);
         self.clients.push(self.rt.spawn(async move {
-            let opening = endpoints.run_stream(&policy, |endpoint, _| {
+            let opening = endpoints.run_stream(&policy, |endpoint: Arc<usize>, _| {
                 open(rt.clone(), *endpoint, latency, plan(*endpoint, at))
             });
             let mut reply = timeout(&rt, seconds(PATIENCE), opening).await.ok()?.ok()?;
