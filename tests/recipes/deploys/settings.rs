@@ -82,12 +82,22 @@ fn one_canary_with_a_lower_limit_kills_jobs_that_a_retry_brings_back() {
 }
 
 #[test]
-fn expire_after_must_start_above_the_longest_delay() {
+fn expire_after_must_start_above_the_longest_delay_if_jobs_are_retried() {
+    fn succeed_at_the_second_attempt(job: Job<Value>, process: Process) -> Attempt {
+        Box::pin(async move {
+            ensure!(job.attempt() >= 2, "the bank is busy");
+            refund(job, process).await
+        })
+    }
     let old = App::new();
     let generous = old.with(|queue| queue.expire_after(MINUTE));
     let strict = old.with(|queue| queue.expire_after(4 * SECOND));
 
     deploy(&[&old, &generous, &strict]).assert_safe();
+
+    // Only a job's first attempt counts from when it became ready.
+    let old = App { handler: succeed_at_the_second_attempt, ..App::new() };
+    let strict = old.with(|queue| queue.expire_after(4 * SECOND));
     deploy(&[&old, &strict]).assert_has(Fault::Unexpected, "dead: the job has expired");
 }
 

@@ -49,6 +49,8 @@ macro_rules! run_together {
             outcomes::the_status_explains_each_delay
             outcomes::the_history_is_bounded
             outcomes::a_job_that_starts_too_late_expires
+            outcomes::jobs_that_were_delayed_before_their_queue_had_an_expiry_run_on_time
+            outcomes::a_snooze_does_not_postpone_the_expiry
             outcomes::the_cap_on_retry_after_is_a_setting
             races::a_short_sleep_ends_on_time_beside_a_long_one
             races::a_sleep_that_lost_its_race_does_not_keep_the_job_awake

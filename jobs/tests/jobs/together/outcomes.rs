@@ -153,6 +153,29 @@ pub(crate) async fn a_job_that_starts_too_late_expires(w: &World) {
     assert_eq!(error, "the job has expired: it did not start within 25s; an earlier error: down");
 }
 
+pub(crate) async fn jobs_that_were_delayed_before_their_queue_had_an_expiry_run_on_time(w: &World) {
+    let before = w.queue(|queue| queue);
+    for n in 0..10 {
+        before.push(&format!("reminder {n}")).delay(2 * MINUTE).await.unwrap();
+    }
+    push(&before, "late").await;
+    w.sleep(MINUTE).await;
+
+    let queue = w.queue(|queue| queue.expire_after(25 * SECOND));
+    let handler = |_: Job<String>| async { Ok(()) }.boxed();
+    let summary = w.beside(&queue, 1, &handler, w.sleep(2 * MINUTE)).await;
+    assert_eq!((summary.succeeded, summary.given_up), (10, 1));
+    assert_eq!(queue.status("late").await.unwrap().state, JobState::Dead);
+}
+
+pub(crate) async fn a_snooze_does_not_postpone_the_expiry(w: &World) {
+    let queue = w.queue(|queue| queue.expire_after(25 * SECOND));
+    let handler = |job: Job<String>| async move { Err(job.snooze(10 * SECOND).into()) }.boxed();
+    push(&queue, "snoozes").await;
+    w.beside(&queue, 1, &handler, w.sleep(MINUTE)).await;
+    assert_eq!(queue.status("snoozes").await.unwrap().state, JobState::Dead);
+}
+
 pub(crate) async fn the_cap_on_retry_after_is_a_setting(w: &World) {
     let queue = w.queue(|queue| queue.max_retry_after(300 * MINUTE));
     let handler = |_| async { Err(RetryAfter::new(600 * MINUTE, "busy").into()) }.boxed();

@@ -85,9 +85,16 @@ pub(super) fn expired_jobs_do_not_start(history: &History, cases: &mut u64) -> V
     for (job, attempt) in history.attempts().filter(|(job, _)| job.around_push.is_some()) {
         let (at, due) = (attempt.span.began, job.pushed.ended.time + job.options.delay);
         if at.time > due + limit + SLACK {
+            // The first attempt of such a job counts from its release, or its predecessor's end.
+            let mut earlier = job.attempts.iter().filter(|other| other.span.began < at);
+            let may_count_anew = job.options.key.is_none()
+                && job.options.delay.is_zero()
+                && earlier.all(|other| other.end == End::Dropped)
+                && (job.options.replaces
+                    || history.exits.values().any(|exit| exit.report.is_some()));
             require!(
                 cases,
-                job.may_have_steps(at.time - SLACK / 100),
+                may_count_anew || job.may_have_steps(at.time - SLACK / 100),
                 [job.id],
                 "it starts at {at:?}"
             );
