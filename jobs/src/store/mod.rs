@@ -243,6 +243,13 @@ pub trait JobStore: Send + Sync + 'static {
         None
     }
 
+    /// Tells the store that a run has ended, in case other instances rely on this one to take the
+    /// queue's jobs. It must return soon, even during an outage.
+    #[doc(hidden)]
+    fn leave<'a>(&'a self, _: &'a QueueInfo) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>> {
+        Box::pin(async {})
+    }
+
     /// Returns the store itself, if it can push and finish jobs inside a user's transaction.
     #[doc(hidden)]
     fn as_any(&self) -> Option<&dyn Any> {
@@ -359,6 +366,10 @@ impl<S: JobStore + ?Sized> JobStore for Arc<S> {
 
     fn storage_location(&self) -> Option<String> {
         (**self).storage_location()
+    }
+
+    fn leave<'a>(&'a self, queue: &'a QueueInfo) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>> {
+        (**self).leave(queue)
     }
 
     fn as_any(&self) -> Option<&dyn Any> {

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use mtaio::cache::{NodeError, NodeFuture};
+use mtaio::monitor::Registry;
 use mtaio::{CancellationToken, RuntimeExt};
-use mtaio_jobs::{Job, JobExt, JobQueue};
+use mtaio_jobs::{Job, JobExt, JobKind, JobQueue, Jobs};
 use mtaio_redis::jobs::RedisJobs;
 use mtaio_redis::{RedisNode, Script, ScriptNode};
 use mtaio_runtime::{Runtime, Task};
@@ -110,12 +111,43 @@ fn idle_queues_share_one_subscription_and_cost_little() {
         let stores = vec![RedisJobs::new(&node); 7].into_iter().chain([RedisJobs::new(&node)]);
         let service = Service::start(&sim, &world, stores);
         sim.sleep(ms(1_000)).await;
-        // A take per queue and a poll per store every 10 s, and some pings.
+        // A take per queue, a poll per store every 5 s, and some pings.
         let commands = commands_per_minute(&sim, &world).await;
-        assert!(commands <= 8 * 6 + 2 * 12 + 20, "{commands}");
+        assert!(commands <= 8 + 2 * 12 + 20, "{commands}");
         assert!(service.slowest_pickup(ms(3_000)).await <= IMMEDIATELY);
         assert_eq!(node.stats().connections, 2);
         service.stop().await;
+    });
+}
+
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Mail;
+
+impl JobKind for Mail {
+    const NAME: &'static str = "mail";
+}
+
+#[test]
+fn the_metrics_of_an_idle_kind_cost_no_calls_and_stay_current() {
+    Sim::run(0, |sim| async move {
+        let world = World::new(&sim);
+        let jobs = Jobs::builder(&sim, RedisJobs::new(&world.client()));
+        let jobs =
+            jobs.register(async |_: Job<Mail>, (): ()| Ok::<(), String>(())).build().unwrap();
+        let _workers = sim.spawn(jobs.workers(2, ()).into_future());
+        sim.sleep(ms(1_000)).await;
+        let unwatched = commands_per_minute(&sim, &world).await;
+
+        let registry = Registry::new();
+        jobs.watch(&registry).unwrap();
+        assert!(registry.render().contains(r#"mtaio_jobs_delayed{name="mail"} 0"#));
+        let watched = commands_per_minute(&sim, &world).await;
+        assert!(watched <= unwatched + 2, "{watched} commands, and {unwatched} without metrics");
+
+        let other = JobQueue::builder("mail").build(&sim, RedisJobs::new(&world.client())).unwrap();
+        other.push(&Mail).delay(60 * MINUTE).await.unwrap();
+        sim.sleep(ms(5_000) + IMMEDIATELY).await;
+        assert!(registry.render().contains(r#"mtaio_jobs_delayed{name="mail"} 1"#));
     });
 }
 
@@ -271,9 +303,9 @@ fn a_node_that_cannot_subscribe_backs_off_and_polls_once_for_all_queues() {
             let store = RedisJobs::new(&PollingNode { node: world.client(), is_cluster });
             let service = Service::start(&sim, &world, vec![store; 4]);
             sim.sleep(ms(10_000)).await;
-            // A poll every 0.5 to 1 s, and a take per queue every 10 s.
+            // A poll every 0.5 to 1 s, and a take per queue.
             let commands = commands_per_minute(&sim, &world).await;
-            let expected = 60 * calls_per_poll..=100 * calls_per_poll + 4 * 6 + 6;
+            let expected = 60 * calls_per_poll..=100 * calls_per_poll + 4 + 6;
             assert!(expected.contains(&commands), "{commands}");
             assert!(service.slowest_pickup(ms(8_000)).await <= ms(1_000) + IMMEDIATELY);
             service.pickup(0).await;
