@@ -41,6 +41,10 @@ impl<S: JobStore> JobStore for Counted<S> {
         self.0.wait(queue, since)
     }
 
+    fn leave<'a>(&'a self, queue: &'a QueueInfo) -> BoxFuture<'a, ()> {
+        self.0.leave(queue)
+    }
+
     fn storage_location(&self) -> Option<String> {
         self.0.storage_location()
     }

@@ -1,6 +1,7 @@
 //! `PostgresJobs`.
 
 mod admin;
+mod answers;
 mod attempts;
 mod backups;
 mod bulk;

@@ -38,7 +38,9 @@ struct Shared {
     sim: Sim,
     set_clock: String,
     session: Mutex<Client>,
-    /// The session receives its own notifications, before the reply to the statement that sent them.
+    /// The session that listens, if the other one goes through a pooler.
+    direct: Option<Client>,
+    /// A session receives notifications before the reply to the statement that sent them, or to any later one.
     received: Arc<Mutex<Vec<String>>>,
     listeners: Mutex<Vec<UnboundedSender<String>>>,
     statements: Mutex<Vec<String>>,
@@ -51,29 +53,37 @@ impl Lockstep {
         Self::install_via(sim, server, schema, &server.url())
     }
 
-    fn install_via(sim: &Sim, server: &Server, schema: &Schema, url: &str) -> Self {
+    pub(super) fn install_via(sim: &Sim, server: &Server, schema: &Schema, url: &str) -> Self {
         let qualify = |sql: &str| sql.replace("mtaio.", &format!("{}.", schema.name()));
         server.sql(&qualify(INSTALL_CLOCK));
         let tokio = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let tokio = tokio.expect("the runtime should start");
-        let connected = tokio.block_on(tokio_postgres::connect(url, NoTls));
-        let (session, mut connection) = connected.expect("should connect");
         let received = Arc::<Mutex<Vec<String>>>::default();
-        let payloads = Arc::clone(&received);
-        tokio.spawn(async move {
-            let mut messages = stream::poll_fn(|cx| connection.poll_message(cx));
-            while let Some(Ok(message)) = messages.next().await {
-                if let AsyncMessage::Notification(notification) = message {
-                    payloads.lock().push(notification.payload().to_owned());
+        let connect = |url: &str| {
+            let connected = tokio.block_on(tokio_postgres::connect(url, NoTls));
+            let (session, mut connection) = connected.expect("should connect");
+            let payloads = Arc::clone(&received);
+            tokio.spawn(async move {
+                let mut messages = stream::poll_fn(|cx| connection.poll_message(cx));
+                while let Some(Ok(message)) = messages.next().await {
+                    if let AsyncMessage::Notification(notification) = message {
+                        payloads.lock().push(notification.payload().to_owned());
+                    }
                 }
-            }
-        });
+            });
+            session
+        };
+        let session = connect(url);
+        let direct = (url != server.url()).then(|| connect(&server.url()));
+
         let listen = format!("listen mtaio_{}", schema.name());
-        tokio.block_on(session.batch_execute(&listen)).expect("`LISTEN` should succeed");
+        let listening = direct.as_ref().unwrap_or(&session).batch_execute(&listen);
+        tokio.block_on(listening).expect("`LISTEN` should succeed");
         Self(Arc::new(Shared {
             sim: sim.clone(),
             set_clock: qualify(SET_CLOCK),
             session: Mutex::new(session),
+            direct,
             received,
             listeners: Mutex::default(),
             statements: Mutex::default(),
@@ -120,7 +130,8 @@ impl Connection for Lockstep {
         sql: &str,
         params: &[Param<'_>],
     ) -> Result<Option<Vec<u8>>, DriverError> {
-        let Shared { sim, set_clock, session, received, listeners, statements, tokio } = &*self.0;
+        let Shared { sim, set_clock, session, direct, received, listeners, statements, tokio } =
+            &*self.0;
         statements.lock().push(sql.to_owned());
         sim.sleep(ms(1)).await;
         let now =
@@ -130,6 +141,9 @@ impl Connection for Lockstep {
         };
         run(set_clock, &[Param::Int(Some(now.as_micros() as i64))])?;
         let reply = run(sql, params);
+        if let Some(direct) = direct {
+            tokio.block_on(direct.batch_execute("select")).expect("the session should be open");
+        }
         let payloads = std::mem::take(&mut *received.lock());
         for payload in payloads {
             listeners.lock().retain(|listener| listener.unbounded_send(payload.clone()).is_ok());
