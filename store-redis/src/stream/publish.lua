@@ -17,20 +17,25 @@ local function has_finished(group, id)
   return group.pending == 0 or #redis.call('XPENDING', stream, group.name, '-', id, 1) == 0
 end
 
--- Returns how many of the `limit` oldest entries every group has finished. If none, it also returns a group that hasn't.
+-- Returns how many of the `limit` oldest entries every group has finished, and a group that hasn't finished the next.
 local function count_finished(limit)
-  local groups = redis.call('XINFO', 'GROUPS', stream)
+  local groups = {}
+  for number, values in ipairs(redis.call('XINFO', 'GROUPS', stream)) do
+    groups[number] = {}
+    for place = 1, #values, 2 do groups[number][values[place]] = values[place + 1] end
+  end
   if #groups == 0 then return 0 end
 
-  local oldest = redis.call('XRANGE', stream, '-', '+', 'COUNT', limit)
-  local count = #oldest
-  for _, values in ipairs(groups) do
-    local group = {}
-    for place = 1, #values, 2 do group[values[place]] = values[place + 1] end
-    while count > 0 and not has_finished(group, oldest[count][1]) do count = count - 1 end
-    if count == 0 then return 0, group.name end
+  -- `XRANGE` copies the fields too, so read no entry beyond the first one that must stay.
+  local start = '-'
+  for count = 0, limit - 1 do
+    local id = redis.call('XRANGE', stream, start, '+', 'COUNT', 1)[1][1]
+    for _, group in ipairs(groups) do
+      if not has_finished(group, id) then return count, group.name end
+    end
+    start = '(' .. id
   end
-  return count
+  return limit
 end
 
 local function run()
