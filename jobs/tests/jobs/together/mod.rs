@@ -50,6 +50,7 @@ macro_rules! run_together {
             outcomes::the_history_is_bounded
             outcomes::a_job_that_starts_too_late_expires
             outcomes::jobs_that_were_delayed_before_their_queue_had_an_expiry_run_on_time
+            outcomes::a_replacement_does_not_inherit_the_expiry_of_a_waiting_job
             outcomes::a_snooze_does_not_postpone_the_expiry
             outcomes::the_cap_on_retry_after_is_a_setting
             races::a_short_sleep_ends_on_time_beside_a_long_one

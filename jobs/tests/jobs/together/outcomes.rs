@@ -168,6 +168,17 @@ pub(crate) async fn jobs_that_were_delayed_before_their_queue_had_an_expiry_run_
     assert_eq!(queue.status("late").await.unwrap().state, JobState::Dead);
 }
 
+pub(crate) async fn a_replacement_does_not_inherit_the_expiry_of_a_waiting_job(w: &World) {
+    let queue = w.queue(|queue| queue.expire_after(25 * SECOND));
+    push(&queue, "link").await;
+    w.sleep(MINUTE).await;
+    queue.push(&"a fresh link".to_owned()).id("link").replace().await.unwrap();
+
+    let handler = |_: Job<String>| async { Ok(()) }.boxed();
+    let summary = w.beside(&queue, 1, &handler, w.sleep(SECOND)).await;
+    assert_eq!((summary.succeeded, summary.given_up), (1, 0));
+}
+
 pub(crate) async fn a_snooze_does_not_postpone_the_expiry(w: &World) {
     let queue = w.queue(|queue| queue.expire_after(25 * SECOND));
     let handler = |job: Job<String>| async move { Err(job.snooze(10 * SECOND).into()) }.boxed();
