@@ -87,7 +87,7 @@ fn the_backoff_grows_for_every_way_to_load() {
         assert_eq!(on_error.get_or_load(&7, well).await.ok(), Some(71));
 
         let many = cache(&rt, |cache| cache.stale_on_error(3_600 * SECOND)).await;
-        let fails = async |_: Vec<u32>| Err::<Vec<(u32, u32)>, _>(origin.next());
+        let fails = async |_: Vec<u32>| Err::<Vec<(u32, u32)>, _>(Failed(origin.next()));
         let read = || async { many.get_or_load_many(&[7], fails).await.ok()?.swap_remove(0) };
         assert_eq!(asked(&rt, read, &origin).await, expected);
 
