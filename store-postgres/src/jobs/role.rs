@@ -23,6 +23,10 @@ const FOLLOW_TIME: Duration = Duration::from_secs(8);
 /// How long no instance follows after a call for help.
 const RACE_TIME: Duration = Duration::from_secs(2);
 
+/// How long after a notification a lost race leads to following. A later take may see an old job,
+/// whose instance is too busy to listen.
+const NOTIFIED_TIME: Duration = Duration::from_secs(1);
+
 /// The shortest time between two calls for help. The next one must arrive within [`RACE_TIME`].
 const HELP_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -48,6 +52,8 @@ pub(super) struct Role {
     /// The queue's version in the latest reply to a take.
     version: u64,
     replied_at: Option<Instant>,
+    /// When a notification last announced work.
+    notified_at: Option<Instant>,
     /// When any instance last called for help.
     helped_at: Option<Instant>,
     /// When this store last followed an instance that didn't answer.
@@ -106,6 +112,10 @@ impl Role {
         }
     }
 
+    pub(super) const fn record_notification(&mut self, now: Instant) {
+        self.notified_at = Some(now);
+    }
+
     /// Returns whether the queue has changed since the previous take.
     pub(super) fn record_take(&mut self, taken: &Taken, now: Instant) -> bool {
         // Replies can overtake each other. After a failover, versions fall for good, so keep this one.
@@ -129,7 +139,8 @@ impl Role {
     }
 
     fn after_loss(&self, now: Instant) -> Stance {
-        let must_race = is_within(self.helped_at, RACE_TIME, now)
+        let must_race = !is_within(self.notified_at, NOTIFIED_TIME, now)
+            || is_within(self.helped_at, RACE_TIME, now)
             || is_within(self.let_down_at, DISTRUST_TIME, now);
         match self.stance {
             Stance::Racing | Stance::Answering => Stance::LostOnce,
@@ -166,7 +177,7 @@ fn is_within(since: Option<Instant>, period: Duration, now: Instant) -> bool {
 mod tests {
     use mtaio_jobs::store::{Counts, Started};
 
-    use self::Step::{Call, Empty, Help, Late, Stale, Wait, Win};
+    use self::Step::{Call, Empty, Help, Late, Look, Stale, Wait, Win};
     use super::*;
 
     #[derive(Clone, Copy, Debug)]
@@ -175,10 +186,12 @@ mod tests {
         Win,
         /// The same, but the job has waited for a poll.
         Late,
-        /// A take starts no job, and this many are running.
+        /// A take after a notification starts no job, and this many are running.
         Empty(u64),
         /// The same, but a later reply has overtaken it.
         Stale(u64),
+        /// A take without a notification starts no job, and one is running.
+        Look,
         /// Another instance calls for help.
         Help,
         /// This instance calls for help.
@@ -204,6 +217,9 @@ mod tests {
         let mut role = Role::default();
         let mut now = Instant::ZERO;
         for (version, &step) in (1..).zip(steps) {
+            if let Empty(_) | Stale(_) = step {
+                role.record_notification(now);
+            }
             let mut take = |mut taken: Taken, version| {
                 taken.version = version;
                 role.record_take(&taken, now);
@@ -213,6 +229,7 @@ mod tests {
                 Late => take(reply(1, Some(LATE_START)), version),
                 Empty(running) => take(reply(running, None), version),
                 Stale(running) => take(reply(running, None), 0),
+                Look => take(reply(1, None), version),
                 Help => role.record_call_for_help(now),
                 Call => _ = role.call_for_help(now),
                 Wait(millis) => now = now.saturating_add(Duration::from_millis(millis)),
@@ -240,6 +257,11 @@ mod tests {
             (&[LOSE, LOSE, Wait(7_999)], "follows"),
             (&[LOSE, LOSE, Wait(8_000)], "races"),
             (&[LOSE, LOSE, Wait(8_000), LOSE], "follows"),
+            // An old job doesn't show that its instance still answers.
+            (&[Look, Look], "races"),
+            (&[LOSE, Wait(999), Look], "follows"),
+            (&[LOSE, Wait(1_000), Look], "races"),
+            (&[LOSE, LOSE, Wait(10_000), Look], "races"),
             // After a call for help, only a later loss counts.
             (&[LOSE, LOSE, Help], "races"),
             (&[LOSE, LOSE, Help, Wait(1_999), LOSE, Wait(1)], "races"),

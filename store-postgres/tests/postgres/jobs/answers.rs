@@ -267,6 +267,21 @@ pub(super) async fn busy_instance_calls_for_help(fleet: Fleet) -> Result<()> {
     Ok(())
 }
 
+/// A store stops listening if none of its workers has waited for a while, and then can't call for help.
+#[test]
+#[ignore = "needs PostgreSQL"]
+fn no_instance_relies_on_one_that_has_been_busy_for_minutes() -> Result<()> {
+    for busy_time in [ms(600_000), ms(605_000)] {
+        Fleet::check(async |fleet| {
+            let team = Team::start(fleet, 1).await?;
+            team.expect_prompt_start(&team.pusher, 100 * LONG).await?;
+            team.fleet.sim.sleep(busy_time).await;
+            team.expect_prompt_starts().await
+        })?;
+    }
+    Ok(())
+}
+
 /// The reply to its own push can wake it before the notification does.
 #[test]
 #[ignore = "needs PostgreSQL"]
