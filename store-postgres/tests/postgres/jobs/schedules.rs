@@ -89,16 +89,18 @@ async fn a_schedule_catches_up_after_a_canary_has_gone() -> Result<()> {
         let queue = builder().build(&rt, setup.store.clone())?;
         queue.schedule(expression, "bill", second).overlap(Overlap::Queue).start()
     };
-    let has_step = |name| {
-        setup.sql(&format!("select count(*) from mtaio.job_step where name = '{name}'")) == "1"
-    };
+    let exists =
+        |rows: &str| setup.sql(&format!("select count(*) from mtaio.job_step {rows}")) == "1";
 
     let first = start("* * * * * *")?;
-    until(&rt, "it has stored `done`", async || has_step("done")).await;
+    until(&rt, "it has stored `done`", async || exists("where name = 'done'")).await;
     let first_second = second(rt.wall_clock()) + 1;
 
     let canary = start("@yearly")?;
-    until(&rt, "the canary owns the registration", async || has_step("guest")).await;
+    // The guest can store its progress before the canary has stored any.
+    let caught_up = "guest, mtaio.job_step owner \
+        where guest.name = 'guest' and owner.name = 'done' and guest.value >= owner.value";
+    until(&rt, "the first has carried on beside the canary", async || exists(caught_up)).await;
     drop((first, canary));
 
     rt.hooks.skip(&setup, OUTAGE);
