@@ -6,6 +6,8 @@
  */
 const PLACES = [
   [/^http_server_(requests_total)$/, 'requests', ['route'], 'HTTP'],
+  [/^http_server_(broken)_bodies_total$/, 'requests', ['route'], 'HTTP'],
+  [/^http_server_(broken)_responses_total$/, 'requests', ['http_route'], 'HTTP'],
   [/^http_server_request_seconds$/, 'requests', ['route'], 'HTTP'],
   [/^http_server_body_seconds$/, 'requests', ['route'], 'HTTP body'],
   [/^http_server_(bodies_in_flight)$/, 'machine', []],

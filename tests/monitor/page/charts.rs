@@ -148,6 +148,34 @@ pub fn a_route_shows_its_failures(browser: &mut Browser) {
     }
 }
 
+pub fn a_broken_body_is_a_failure(browser: &mut Browser) {
+    let namings = [
+        (false, "http_server_broken_bodies_total", "route"),
+        (true, "http_server_broken_responses_total", "http_route"),
+    ];
+    for (is_opentelemetry, name, label) in namings {
+        Sim::run(0, async |rt| {
+            let registry = Registry::new();
+            let record = recorder(&registry, is_opentelemetry);
+            let broken = registry.counters(name, "Broken bodies.", [label]).unwrap();
+            let (_monitor, page) = monitored(&rt, &registry);
+            rt.sleep(SECOND / 2).await;
+            for second in 0..200 {
+                record("200");
+                if second >= 100 {
+                    broken.with(["/cart"]).inc();
+                }
+                rt.sleep(SECOND).await;
+            }
+
+            let mut tab = Tab::open(browser, &rt, &page);
+            tab.assert_shows("#tiles", "Errors\n100 %");
+            assert_eq!(tab.extent(".requests", FAILURES), (50, 100));
+            tab.close();
+        });
+    }
+}
+
 pub fn a_route_shows_its_dropped_requests(browser: &mut Browser) {
     for is_opentelemetry in [false, true] {
         Sim::run(0, async |rt| {

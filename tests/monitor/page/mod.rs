@@ -108,6 +108,7 @@ fn incidents_show_in_a_browser() {
     charts::a_cached_history_does_not_replace_the_present(browser);
     charts::the_hour_is_drawn_after_four_hidden_hours(browser);
     charts::a_route_shows_its_failures(browser);
+    charts::a_broken_body_is_a_failure(browser);
     charts::a_route_shows_its_dropped_requests(browser);
     charts::a_short_dip_survives_the_merging_of_points(browser);
     tasks::a_run_that_hangs_is_not_green(browser);
