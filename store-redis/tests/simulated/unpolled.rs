@@ -80,7 +80,8 @@ fn streams() {
         use mtaio::queue::Overflow;
         use mtaio_redis::stream::Publisher;
 
-        let publisher = async || Publisher::new(&node(), "orders", Overflow::Error(10)).unwrap();
+        let publisher =
+            async || Publisher::new(&node(), "orders", Overflow::Error(10_000)).unwrap();
         Sweep::new(rt, LONG)
             .with("Publisher::publish", publisher, async |it| it.publish([("order", "1")]).await)
             .run()
