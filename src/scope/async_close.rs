@@ -1,6 +1,7 @@
 use std::error::Error;
 use std::future::Future;
 use std::sync::Arc;
+use std::time::Duration;
 
 use super::error::CloseFailure;
 
@@ -46,7 +47,19 @@ pub trait AsyncClose: Sized {
 
     /// Closes the resource.
     fn close(self) -> impl Future<Output = Result<(), Self::Error>> + Send;
+
+    /// Closes the resource within `limit`. A scope with a time limit calls this method.
+    ///
+    /// By default, it calls [`close`](Self::close), and the scope drops that future when the time
+    /// is up. Override it if the resource can stop early and report what it has lost.
+    fn close_in(self, limit: Duration) -> impl Future<Output = Result<(), Self::Error>> + Send {
+        let _ = limit;
+        self.close()
+    }
 }
+
+/// The time that our own components get to close, in a scope without a time limit.
+pub const DEFAULT_CLOSE_LIMIT: Duration = Duration::from_secs(30);
 
 impl<T: AsyncClose + Send + Sync> AsyncClose for Arc<T> {
     type Error = Box<dyn Error + Send + Sync>;
@@ -87,11 +100,12 @@ impl CloseOutput for () {}
 
 impl<E: Into<Box<dyn Error + Send + Sync>>> CloseOutput for Result<(), E> {}
 
-pub(super) mod sealed {
+pub(crate) mod sealed {
     use super::{CloseFailure, Error};
 
-    #[allow(unnameable_types, reason = "it seals a public trait")]
+    /// Seals [`CloseOutput`](super::CloseOutput).
     pub trait Sealed {
+        /// Returns an error if anything failed or was lost.
         fn into_closed(self) -> Result<(), CloseFailure>;
     }
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 
-use mtaio_runtime::{Coop, Runtime, TaskName};
+use mtaio_runtime::{Coop, Instant, Runtime, TaskName};
 use pin_project_lite::pin_project;
 
 use crate::sync::{Line, Shrink, Wakes, lock, poll_turn};
@@ -65,6 +65,8 @@ struct Links {
     /// The node's position among its parent's children.
     index: usize,
     children: Vec<Arc<Node>>,
+    /// When the work that watches the token will be cut off. It is never later than the parent's.
+    deadline: Option<Instant>,
 }
 
 impl CancellationToken {
@@ -116,6 +118,7 @@ impl CancellationToken {
         let _tree = lock(&node.tree);
         let child = Self::in_tree(Arc::clone(&node.tree), self.is_cancelled(), false);
         child.node().attach(Some(node));
+        lock(&child.node().links).deadline = self.deadline();
         child
     }
 
@@ -123,7 +126,21 @@ impl CancellationToken {
     ///
     /// All of them are cancelled before the first waiter is woken.
     pub fn cancel(&self) {
-        self.node().cancel();
+        self.node().cancel(None);
+    }
+
+    /// Like [`cancel`](Self::cancel), and sets the [`deadline`](Self::deadline) of this token and
+    /// its descendants, unless they have an earlier one.
+    pub(crate) fn cancel_with_deadline(&self, deadline: Instant) {
+        self.node().cancel(Some(deadline));
+    }
+
+    /// Returns the time by which the work that watches this token must have ended.
+    ///
+    /// A scope or a supervisor sets it when it cancels the token in a shutdown. Until then, and
+    /// after a plain [`cancel`](Self::cancel), there is none. A child has its parent's deadline.
+    pub fn deadline(&self) -> Option<Instant> {
+        lock(&self.node().links).deadline
     }
 
     /// Cancels this token when `future` completes, for example on a shutdown signal.
@@ -208,17 +225,20 @@ impl CancellationToken {
 }
 
 impl Node {
-    fn cancel(self: &Arc<Self>) {
+    fn cancel(self: &Arc<Self>, deadline: Option<Instant>) {
         let tree = lock(&self.tree);
-        if self.is_cancelled.load(Ordering::Acquire) {
+        if deadline.is_none() && self.is_cancelled.load(Ordering::Acquire) {
             return;
         }
 
         let mut cancelled = vec![self.with_triggers()];
         let mut next = 0;
         while let Some(node) = cancelled.get(next).cloned() {
+            // Whoever sees the cancellation must also see the deadline.
+            let mut links = lock(&node.links);
+            links.deadline = links.deadline.into_iter().chain(deadline).min();
             node.is_cancelled.store(true, Ordering::Release);
-            cancelled.extend_from_slice(&lock(&node.links).children);
+            cancelled.extend_from_slice(&links.children);
             next += 1;
         }
         drop(tree);
@@ -277,7 +297,7 @@ impl Drop for Owner {
         let unused = parent.filter(|parent| parent.is_trigger_of(0));
         drop(tree);
         if let Some(trigger) = unused {
-            trigger.cancel();
+            trigger.cancel(None);
         }
     }
 }
