@@ -6,14 +6,14 @@
 
 use std::time::Duration;
 
-use mtaio::error::FlattenErr;
+use mtaio::error::{FlattenErr, is_timed_out};
 use mtaio::policy::{Classify, Policy, Retry, UnlessPermanent, Verdict};
 use mtaio_tokio::Tokio;
 
 fn verdict(error: &anyhow::Error) -> Verdict {
-    match error.downcast_ref() {
+    match error.downcast_ref::<mtaio::Error>() {
         // The policy's deadline would count as permanent.
-        Some(mtaio::Error::Elapsed(_)) => Verdict::Again,
+        Some(error) if is_timed_out(error) => Verdict::Again,
         _ => UnlessPermanent.classify(error),
     }
 }

@@ -35,6 +35,8 @@ impl fmt::Display for Failure {
     }
 }
 
+crate::error::into_error!(by_source: Failure);
+
 /// How a handler failed.
 #[derive(Debug)]
 #[non_exhaustive]
@@ -71,6 +73,8 @@ impl Error for HandlerError {
         provide_verdict(self, source)
     }
 }
+
+crate::error::into_error!(HandlerError);
 
 impl HandlerError {
     /// Returns the error that the handler returned, if it is an `E`.
@@ -126,6 +130,8 @@ impl Error for DrainError {
     }
 }
 
+crate::error::into_error!(by_source: DrainError);
+
 /// A handler was not called because emits were nested too deeply, for example by handlers that trigger each other in a
 /// loop.
 ///
@@ -142,6 +148,8 @@ pub struct RecursionError {
     /// The number of nested emits.
     pub depth: usize,
 }
+
+crate::error::into_error!(by_source: RecursionError);
 
 /// The error from a failed publish, holding the value that was not published.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -177,6 +185,17 @@ impl<T> Error for PublishError<T> {
     fn source(&self) -> Option<&(dyn Error + 'static)> {
         let reason = matches!(self, Self::Full(_)).then_some(Reason::Rejection);
         Reason::provide(reason, provide_verdict(self, None))
+    }
+}
+
+impl<T> From<PublishError<T>> for crate::Error {
+    fn from(error: PublishError<T>) -> Self {
+        Self::new(match error {
+            PublishError::Closed(_) => PublishError::Closed(()),
+            PublishError::Full(_) => PublishError::Full(()),
+            PublishError::Retained(_) => PublishError::Retained(()),
+            PublishError::TopicTooLong(_) => PublishError::TopicTooLong(()),
+        })
     }
 }
 

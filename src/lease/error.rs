@@ -37,6 +37,8 @@ impl Error for LeaseError {
     }
 }
 
+crate::error::into_error!(LeaseError);
+
 impl From<NodeError> for LeaseError {
     fn from(error: NodeError) -> Self {
         Self::Server(error)

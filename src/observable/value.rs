@@ -238,6 +238,12 @@ impl<T> Error for Conflict<T> {
     }
 }
 
+impl<T> From<Conflict<T>> for crate::Error {
+    fn from(_: Conflict<T>) -> Self {
+        Self::new(Conflict(()))
+    }
+}
+
 impl<T: Send + Sync + 'static> Transaction<T> {
     /// Sets the value to the changed copy and notifies subscribers once.
     ///

@@ -29,6 +29,15 @@ impl<T> Error for PutError<T> {
     }
 }
 
+impl<T> From<PutError<T>> for crate::Error {
+    fn from(error: PutError<T>) -> Self {
+        Self::new(match error {
+            PutError::Full(_) => PutError::Full(()),
+            PutError::Closed(_) => PutError::Closed(()),
+        })
+    }
+}
+
 impl<T> PutError<T> {
     /// Returns the item.
     pub fn into_inner(self) -> T {
@@ -78,6 +87,8 @@ impl Error for Closed {
     }
 }
 
+crate::error::into_error!(Closed);
+
 impl Retryable for Closed {
     /// Always `false`, since a closed queue stays closed.
     fn is_retryable(&self) -> bool {
@@ -108,6 +119,8 @@ impl Error for TryGetError {
         provide_verdict(self, None)
     }
 }
+
+crate::error::into_error!(TryGetError);
 
 impl TryGetError {
     /// Returns whether the queue is empty and open.
@@ -149,6 +162,8 @@ impl Error for TaskDoneError {
         provide_verdict(self, None)
     }
 }
+
+crate::error::into_error!(TaskDoneError);
 
 impl Retryable for TaskDoneError {
     /// Always `false`, since this is a programming error.

@@ -81,6 +81,8 @@ pub struct StillShared {
     others: usize,
 }
 
+crate::error::into_error!(by_source: StillShared);
+
 impl StillShared {
     /// Returns the number of other references.
     pub const fn others(&self) -> usize {

@@ -56,6 +56,15 @@ impl Error for TriggerError {
     }
 }
 
+impl From<TriggerError> for crate::Error {
+    fn from(error: TriggerError) -> Self {
+        match error {
+            TriggerError::Elapsed(elapsed) => elapsed.into(),
+            other => Self::by_source(Arc::new(other)),
+        }
+    }
+}
+
 retryable_as! {
     /// A run that failed is as retryable as its boxed error. Panics and shutdowns are not retryable.
     [] TriggerError: |error| match error {

@@ -32,7 +32,7 @@ fn refuses_imports_in_the_wrong_direction() {
     refused("time/mod.rs", "use super::event;", "imports `event`");
     refused("time/mod.rs", "use {super::{event::X}};", "imports `event`");
     refused("time/a.rs", "mod inner { use super::super::super::event; }", "imports `event`");
-    refused("limit/mod.rs", "use crate::error::Error;", "imports `error`");
+    refused("error/mod.rs", "use crate::limit::AcquireError;", "imports `limit`");
     refused("limit/mod.rs", "pub(in crate::policy) fn f() {}", "imports `policy`");
     refused("limit/mod.rs", "macro_rules! m { () => { $crate::policy::x() } }", "`policy`");
 }
@@ -100,7 +100,7 @@ fn reports_the_line() {
 #[test]
 fn accepts_imports_in_the_right_direction() {
     accepted("queue/mod.rs", "use crate::{config::ConfigError, time::{self, Deadline}};");
-    accepted("error.rs", "use crate::monitor::X; use crate::{event, pipeline};");
+    accepted("lease.rs", "use crate::monitor::X; use crate::{event, pipeline};");
     accepted("time/a.rs", "use crate::time::b; use super::b; use super::super::config;");
     accepted("time/a.rs", "mod inner { use super::super::b; use super::*; }");
     accepted("time/mod.rs", "use crate::{ConfigError, Runtime};");

@@ -20,6 +20,7 @@ type Order = &'static [&'static [&'static str]];
 const CORE: Order = &[
     &["causes", "macros"],
     &["retryable"],
+    &["error"],
     &["callback", "config", "contain", "large", "liveness"],
     &["log", "sync", "format"],
     &["cancellation", "http", "time"],
@@ -32,7 +33,6 @@ const CORE: Order = &[
     &["pipeline", "settings"],
     &["monitor"],
     &["lease"],
-    &["error"],
     &["guide", "__private"],
 ];
 

@@ -11,7 +11,8 @@ use std::time::Duration;
 use futures_util::{StreamExt as _, stream};
 use http::Version;
 use mtaio::cache::{
-    DistributedCache, DistributedError, EnvelopeError, LayeredError, LoadError, NodeError,
+    CodecError, DistributedCache, DistributedError, EnvelopeError, LayeredError, LoadError,
+    NodeError,
 };
 use mtaio::event::{HandlerError, PublishError};
 use mtaio::executor::{GatherError, RunError};
@@ -176,6 +177,6 @@ fn every_error_keeps_its_verdict() {
 
 #[test]
 fn the_umbrella_error_keeps_a_give_up() {
-    let error = mtaio::Error::Other(std::sync::Arc::new(GiveUp::new("no")));
+    let error = mtaio::Error::from(CodecError::from(GiveUp::new("no")));
     assert!(GiveUp::is_in(&error));
 }

@@ -33,6 +33,12 @@ impl fmt::Display for CodecError {
     }
 }
 
+impl From<CodecError> for crate::Error {
+    fn from(error: CodecError) -> Self {
+        Self::by_source(error.into_inner().into())
+    }
+}
+
 impl Retryable for CodecError {
     /// Always `false`, since the same input would fail again.
     fn is_retryable(&self) -> bool {
@@ -107,6 +113,8 @@ impl Error for EnvelopeError {
         provide_verdict(self, None)
     }
 }
+
+crate::error::into_error!(EnvelopeError);
 
 impl Retryable for EnvelopeError {
     /// Always `false`, since the invalid data remains until it is overwritten.

@@ -63,6 +63,12 @@ impl<V> Error for DebouncerError<V> {
     }
 }
 
+impl<V> From<DebouncerError<V>> for crate::Error {
+    fn from(error: DebouncerError<V>) -> Self {
+        Self::new(error.with_value(()))
+    }
+}
+
 impl<V> Retryable for DebouncerError<V> {
     /// True if the debouncer is full.
     fn is_retryable(&self) -> bool {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use mtaio::cache::{CodecError, EnvelopeError, LayeredError, LoadError, NodeError, ReplayError};
+use mtaio::error::find_cause;
 use mtaio::event::{HandlerError, PublishError};
 use mtaio::executor::{GatherError, RunError};
 use mtaio::keyed::DebouncerError;
@@ -37,7 +38,7 @@ fn errors_that_return_an_item_are_errors_for_any_item() {
 }
 
 /// A retryable error.
-fn elapsed() -> Elapsed {
+pub(super) fn elapsed() -> Elapsed {
     Sim::run(0, |rt| async move {
         let never = std::future::pending::<()>();
         timeout(&rt, Duration::from_secs(1), never).await.unwrap_err()
@@ -45,11 +46,11 @@ fn elapsed() -> Elapsed {
 }
 
 /// An error that is not retryable.
-fn refused() -> ConfigError {
+pub(super) fn refused() -> ConfigError {
     Sim::run(0, |rt| async move { mtaio::TaskExecutor::new(&rt).limit(0).unwrap_err() })
 }
 
-/// Checks an error that gets its own variant.
+/// Checks an error that keeps its message.
 #[track_caller]
 fn kept<E: Into<Error> + std::fmt::Display>(error: E, is_retryable: bool) {
     let text = error.to_string();
@@ -145,10 +146,7 @@ fn errors_that_are_rarely_matched() {
     kept(TriggerError::Failed(Arc::new(elapsed())), true);
     unwrapped(TriggerError::Elapsed(elapsed()));
 
-    let Error::Other(other) = Error::from(GaveUp::Budget) else {
-        panic!("expected `Error::Other`")
-    };
-    assert_eq!(other.downcast_ref(), Some(&GaveUp::Budget));
+    assert_eq!(find_cause(&Error::from(GaveUp::Budget)), Some(&GaveUp::Budget));
 }
 
 /// The messages of an error and its sources, as anyhow lists them.
@@ -200,6 +198,6 @@ fn errors_convert_with_the_question_mark() {
         Ok(outcome.into_result()?)
     }
     let error = Sim::run(0, |rt| async move { day(&rt).await.unwrap_err() });
-    assert!(matches!(error, Error::Scope(_)), "{error:?}");
+    assert!(find_cause::<ScopeError<Error>>(&error).is_some(), "{error:?}");
     assert!(error.is_retryable());
 }

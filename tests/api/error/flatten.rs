@@ -7,12 +7,12 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use mtaio::cache::{LayeredError, LoadError};
-use mtaio::error::FlattenErr;
+use mtaio::error::{FlattenErr, find_cause};
 use mtaio::executor::{GatherError, RunError};
 use mtaio::pipeline::{PipelineError, ServeError, Stage, pipeline};
 use mtaio::policy::{Attempt, BatcherError, BreakerError, Policy, PolicyError, Retry, Verdict};
-use mtaio::time::CascadeError;
-use mtaio::{Error, GiveUp, RetryAfter, Retryable, Runtime, TaskExecutor, TtlCache};
+use mtaio::time::{CascadeError, Elapsed};
+use mtaio::{ConfigError, Error, GiveUp, RetryAfter, Retryable, Runtime, TaskExecutor, TtlCache};
 use mtaio_sim::Sim;
 
 use super::{NotFound, ShopError, is_not_found, not_found};
@@ -69,7 +69,8 @@ fn a_timeout_stays_a_retryable_timeout() {
         let hang = async |_| pending::<anyhow::Result<()>>().await;
 
         let error = policy.run(hang).await.flatten_err().unwrap_err();
-        assert!(matches!(error.downcast_ref(), Some(Error::Elapsed(_))), "{error:?}");
+        assert!(error.is::<Error>(), "{error:?}");
+        assert!(find_cause::<Elapsed>(error.as_ref()).is_some(), "{error:?}");
         assert!(error.is_retryable());
 
         let shared = LoadError::Failed(Arc::new(policy.run(hang).await.unwrap_err()));
@@ -88,7 +89,8 @@ fn an_executors_single_task_has_one_error() {
 
         let cancelled: Result<Result<u32, ShopError>, _> = Err(RunError::Cancelled);
         let error = cancelled.flatten_err().unwrap_err();
-        assert!(matches!(error, ShopError::Mtaio(Error::Run(RunError::Cancelled))), "{error:?}");
+        let ShopError::Mtaio(error) = error else { panic!("{error:?}") };
+        assert!(matches!(find_cause(&error), Some(RunError::Cancelled)), "{error:?}");
     });
 }
 
@@ -232,6 +234,7 @@ fn opening_a_builder_returns_the_pipelines_error() {
         assert!(matches!(opened, Err(ShopError::NotFound(_))), "{opened:?}");
 
         let opened = pipeline::<ShopError>().then(NoModel).buffer(0).open(&rt).await;
-        assert!(matches!(opened, Err(ShopError::Mtaio(Error::Config(_)))), "{opened:?}");
+        let Err(ShopError::Mtaio(error)) = opened else { panic!("{opened:?}") };
+        assert!(find_cause::<ConfigError>(&error).is_some(), "{error:?}");
     });
 }

@@ -9,6 +9,7 @@ mod conversions;
 mod first_policy;
 mod flatten;
 mod inspect;
+mod opaque;
 
 use std::error::Error;
 use std::io;

@@ -235,5 +235,5 @@ fn debug_shows_only_the_message_of_the_parsers_error() {
         r#"SettingsFileError {{ path: {path:?}, source: "error at line 1\nmissing field `url`" }}"#
     );
     assert_eq!(format!("{error:?}"), expected);
-    assert_eq!(format!("{:?}", mtaio::Error::from(error)), format!("Other({expected})"));
+    assert_eq!(format!("{:?}", mtaio::Error::from(error)), expected);
 }

@@ -4,6 +4,7 @@ use std::pin::Pin;
 use std::task::Poll;
 
 use mtaio::Retryable;
+use mtaio::error::find_cause;
 use mtaio::queue::{LifoQueue, Overflow, PriorityQueue, PutError, Queue};
 use mtaio_test::{Wakes, block_on, poll_with};
 
@@ -122,6 +123,6 @@ fn queue_errors_convert_into_an_application_error() {
         Ok(())
     }
     let error = fails(&Queue::unbounded()).unwrap_err();
-    assert!(matches!(error, mtaio::Error::Put(PutError::Closed(()))), "{error:?}");
+    assert_eq!(find_cause(&error), Some(&PutError::Closed(())));
     assert_eq!(error.to_string(), "the queue is closed");
 }

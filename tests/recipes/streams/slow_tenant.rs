@@ -224,10 +224,11 @@ async fn ship_for(seconds: u64, line: impl Fn(u64) -> Line + Send) -> u64 {
 /// A shipper that has lost most of its lines reports their number in an error.
 fn lost_lines(result: anyhow::Result<u64>) -> u64 {
     result.unwrap_or_else(|error| {
-        let Some(mtaio::Error::Pipeline(error)) = error.downcast_ref() else { panic!("{error:#}") };
-        match **error {
-            PipelineError::Incomplete(IncompleteRun::MostlySkipped { skipped, .. }) => skipped,
-            _ => panic!("{error}"),
+        match mtaio::error::find_cause::<PipelineError<mtaio::Error>>(error.as_ref()) {
+            Some(PipelineError::Incomplete(IncompleteRun::MostlySkipped { skipped, .. })) => {
+                *skipped
+            }
+            _ => panic!("{error:#}"),
         }
     })
 }

@@ -8,7 +8,8 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use futures_util::FutureExt;
-use mtaio::scope::{CloseFailure, Outcome, ScopeError};
+use mtaio::error::find_cause;
+use mtaio::scope::{CloseErrors, CloseFailure, Outcome, ScopeError};
 use mtaio::{Error, ResourceScope, Runtime, RuntimeExt};
 use mtaio_test::{Bomb, on_every_runtime};
 
@@ -217,7 +218,8 @@ async fn all_errors_convert_into_the_umbrella_error<R: Runtime>(rt: R) {
         ResourceScope::new(&rt).run(body).await.into_result().expect_err("closing should fail");
     let text = "`early` did not close: early; then `late` did not close: late";
     assert_eq!(error.to_string(), text);
-    assert!(matches!(error.into_failed(), Some(Error::Close(_))));
-    let Err(Error::Scope(error)) = plain(&rt).await else { panic!("expected `Error::Scope`") };
-    assert!(matches!(*error, ScopeError::NotClosed(_)));
+    let error = error.into_failed().expect("the body should fail");
+    assert!(find_cause::<CloseErrors>(&error).is_some(), "{error:?}");
+    let error = plain(&rt).await.expect_err("closing should fail");
+    assert!(matches!(find_cause(&error), Some(ScopeError::<Error>::NotClosed(_))), "{error:?}");
 }

@@ -6,9 +6,9 @@ use std::future::pending;
 use std::io;
 use std::sync::Arc;
 
-use mtaio::error::FlattenErr;
+use mtaio::error::{FlattenErr, find_cause};
 use mtaio::policy::{Policy, Retry};
-use mtaio::time::{Deadline, TimeLimit, sleep, until_deadline};
+use mtaio::time::{Deadline, Elapsed, TimeLimit, sleep, until_deadline};
 use mtaio::{Error, Runtime, RuntimeExt, TtlCache};
 use mtaio_test::{in_virtual_time, on_every_runtime, poll_once};
 
@@ -90,5 +90,6 @@ async fn the_inner_stages_of_a_policy_inherit_its_deadline<R: Runtime>(rt: R) {
         .timeout(2 * HOUR);
     let policy = policy.build().unwrap();
     let result = policy.run(|_| pending::<Result<(), Error>>()).await.flatten_err();
-    assert!(matches!(result, Err(Error::Elapsed(elapsed)) if elapsed.is_inherited()), "{result:?}");
+    let error = result.unwrap_err();
+    assert!(find_cause(&error).is_some_and(Elapsed::is_inherited), "{error:?}");
 }
