@@ -6,6 +6,7 @@
 
 use std::time::Duration;
 
+use mtaio::GiveUp;
 use mtaio::error::{FlattenErr, is_timed_out};
 use mtaio::policy::{Classify, Policy, Retry, UnlessPermanent, Verdict};
 use mtaio_tokio::Tokio;
@@ -13,7 +14,7 @@ use mtaio_tokio::Tokio;
 fn verdict(error: &anyhow::Error) -> Verdict {
     match error.downcast_ref::<mtaio::Error>() {
         // The policy's deadline would count as permanent.
-        Some(error) if is_timed_out(error) => Verdict::Again,
+        Some(error) if is_timed_out(error) && !GiveUp::is_in(error) => Verdict::Again,
         _ => UnlessPermanent.classify(error),
     }
 }
