@@ -106,28 +106,19 @@ impl Fault {
 /// Looks for the error of one driver among the causes.
 type FindFault = fn(&(dyn Error + 'static)) -> Option<Fault>;
 
-#[cfg(any(feature = "sqlx-0_8", feature = "sqlx-0_9"))]
-macro_rules! find_sqlx_fault {
-    ($sqlx:ident) => {
-        |error| match mtaio::error::find_cause(error)? {
-            $sqlx::Error::Database(error) => Fault::from_sqlstate(&error.code()?),
-            $sqlx::Error::RowNotFound
-            | $sqlx::Error::ColumnNotFound(_)
-            | $sqlx::Error::ColumnIndexOutOfBounds { .. }
-            | $sqlx::Error::ColumnDecode { .. }
-            | $sqlx::Error::Decode(_)
-            | $sqlx::Error::Encode(_)
-            | $sqlx::Error::TypeNotFound { .. } => Some(Fault::BadQuery),
-            _ => None,
-        }
-    };
-}
-
 const DRIVERS: &[FindFault] = &[
-    #[cfg(feature = "sqlx-0_8")]
-    find_sqlx_fault!(sqlx_0_8),
     #[cfg(feature = "sqlx-0_9")]
-    find_sqlx_fault!(sqlx),
+    |error| match mtaio::error::find_cause(error)? {
+        sqlx::Error::Database(error) => Fault::from_sqlstate(&error.code()?),
+        sqlx::Error::RowNotFound
+        | sqlx::Error::ColumnNotFound(_)
+        | sqlx::Error::ColumnIndexOutOfBounds { .. }
+        | sqlx::Error::ColumnDecode { .. }
+        | sqlx::Error::Decode(_)
+        | sqlx::Error::Encode(_)
+        | sqlx::Error::TypeNotFound { .. } => Some(Fault::BadQuery),
+        _ => None,
+    },
     #[cfg(feature = "tokio-postgres-0_7")]
     |error| {
         let error: &tokio_postgres::Error = mtaio::error::find_cause(error)?;

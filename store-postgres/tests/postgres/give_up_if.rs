@@ -69,7 +69,6 @@ async fn only_the_errors_that_a_query_causes_are_permanent() -> anyhow::Result<(
 async fn with_each_driver_a_handler_gives_up_only_on_invalid_data() -> anyhow::Result<()> {
     let url = Server::shared().url();
     let sqlx = sqlx::PgPool::connect_lazy(&url)?;
-    let sqlx_0_8 = sqlx_0_8::PgPool::connect_lazy(&url)?;
     let tokio_postgres = deadpool(&url, 1).get().await?;
     let mut diesel = AsyncPgConnection::establish(&url).await?;
 
@@ -84,11 +83,10 @@ async fn with_each_driver_a_handler_gives_up_only_on_invalid_data() -> anyhow::R
     ] {
         let found = [
             classify(sqlx::query(query).execute(&sqlx).await.expect_err(query)),
-            classify(sqlx_0_8::query(query).execute(&sqlx_0_8).await.expect_err(query)),
             classify(tokio_postgres.batch_execute(query).await.expect_err(query)),
             classify(diesel.batch_execute(query).await.expect_err(query)),
         ];
-        assert_eq!(found, [expected; 4], "{query}");
+        assert_eq!(found, [expected; 3], "{query}");
     }
     Ok(())
 }

@@ -11,16 +11,10 @@ use super::{Setup, builder, ms, run_all, store, until};
 use crate::proxy::Proxy;
 use crate::server::{deadpool, diesel_pool, sqlx_pool, unique_schema};
 
-pub(super) fn sqlx_0_8_pool(url: &str, size: u32) -> sqlx_0_8::PgPool {
-    let options = sqlx_0_8::postgres::PgPoolOptions::new().max_connections(size);
-    options.connect_lazy(url).expect("valid URL")
-}
-
 /// Runs each scenario with a function that creates a pool of one connection.
 macro_rules! with_each_driver {
     ($($scenario:ident),* $(,)?) => {$(
         mod $scenario {
-            with_each_driver!(@test $scenario, sqlx_0_8, sqlx_0_8_pool);
             with_each_driver!(@test $scenario, sqlx_0_9, sqlx_pool);
             with_each_driver!(@test $scenario, deadpool_postgres, deadpool);
             with_each_driver!(@test $scenario, diesel_async, diesel_pool);

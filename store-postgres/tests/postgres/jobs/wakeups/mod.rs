@@ -22,7 +22,6 @@ use sqlx::{AssertSqlSafe, PgPool, Postgres, Transaction};
 
 use self::clock::Clock;
 use super::calls::logged;
-use super::drivers::sqlx_0_8_pool;
 use super::{PATIENCE, Setup, builder, ms, until};
 use crate::server::{deadpool, diesel_pool, listener, sqlx_pool};
 
@@ -183,7 +182,6 @@ macro_rules! with_driver {
     };
 }
 
-with_driver!(pushes_wake_sqlx_0_8, |url| PostgresJobs::builder(sqlx_0_8_pool(url, 1)).listen());
 with_driver!(pushes_wake_sqlx_0_9, |url| PostgresJobs::builder(sqlx_pool(url, 1)).listen());
 with_driver!(pushes_wake_diesel_async, |url| PostgresJobs::builder(diesel_pool(url, 1)).listen());
 with_driver!(pushes_wake_deadpool, |url| PostgresJobs::builder(deadpool(url, 1))
