@@ -243,6 +243,13 @@ pub trait JobStore: Send + Sync + 'static {
         None
     }
 
+    /// Returns whether each job's delay goes into its attributes, even if its queue has no
+    /// `expire_after` yet. On Redis, that would take the queue off its fast path.
+    #[doc(hidden)]
+    fn wants_every_delay(&self) -> bool {
+        false
+    }
+
     /// Tells the store that a run has ended, in case other instances rely on this one to take the
     /// queue's jobs. It must return soon, even during an outage.
     #[doc(hidden)]
@@ -366,6 +373,10 @@ impl<S: JobStore + ?Sized> JobStore for Arc<S> {
 
     fn storage_location(&self) -> Option<String> {
         (**self).storage_location()
+    }
+
+    fn wants_every_delay(&self) -> bool {
+        (**self).wants_every_delay()
     }
 
     fn leave<'a>(&'a self, queue: &'a QueueInfo) -> Pin<Box<dyn Future<Output = ()> + Send + 'a>> {

@@ -11,6 +11,7 @@ mod crashes;
 mod deploys;
 mod distance;
 mod drivers;
+mod expiry;
 mod finish_in;
 mod fleet;
 mod handovers;
