@@ -1,4 +1,4 @@
-//! Counters for caches and their nodes.
+//! The counters of a cache in one process.
 
 use std::ops::AddAssign;
 use std::sync::atomic::Ordering;
@@ -6,10 +6,7 @@ use std::time::Duration;
 
 use mtaio_runtime::Runtime;
 
-pub use super::distributed::{DistributedStats, NodeStats};
-pub use super::layered::LayeredStats;
 use super::local::ttl_cache::TtlCache;
-pub use super::node::FaultNodeStats;
 
 /// Counters for a cache since it was built, and its current size, returned by
 /// [`TtlCache::stats`](super::TtlCache::stats).

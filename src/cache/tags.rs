@@ -2,5 +2,5 @@
 
 /// Hashes a tag to a number that is the same in all processes. Colliding tags are invalidated together.
 pub(crate) fn number(tag: &str) -> u64 {
-    crate::cache::codec::xxh64(tag.as_bytes())
+    super::hash::xxh64(tag.as_bytes())
 }

@@ -88,7 +88,7 @@ opaque!(String, &str, ());
 ///
 /// One generic implementation would also cover the wrappers that are [`Plain`], and the compiler
 /// could then no longer infer `Via`. A wrapper has the `Via` of its contents, so wrappers can nest.
-#[cfg(feature = "policy")]
+#[cfg(any(feature = "cache", feature = "policy"))]
 macro_rules! wrapper_as_error {
     ($($wrapper:ident: |$this:ident| $error:expr;)+) => {$(
         wrapper_as_error!(Boxed for $wrapper: |$this| $error);
@@ -108,5 +108,5 @@ macro_rules! wrapper_as_error {
         }
     };
 }
-#[cfg(feature = "policy")]
+#[cfg(any(feature = "cache", feature = "policy"))]
 pub(crate) use wrapper_as_error;

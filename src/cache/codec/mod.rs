@@ -5,7 +5,6 @@ mod capped;
 mod codec;
 mod envelope;
 mod error;
-mod hash;
 #[cfg(feature = "json")]
 mod json;
 #[cfg(any(feature = "json", feature = "serde"))]
@@ -17,7 +16,6 @@ mod postcard;
 pub use self::codec::Codec;
 pub(super) use self::envelope::{Envelope, Expiry, Kind, Opened, Stamp, Version, nanos_of, shown};
 pub use self::error::{CodecError, EnvelopeError};
-pub(super) use self::hash::xxh64;
 #[cfg(feature = "json")]
 pub use self::json::Json;
 pub use self::plain::Plain;

@@ -1,14 +1,10 @@
-use std::future::Future;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 
-use super::error::NodeError;
-
-/// The future of a [`CacheNode`]'s method.
-pub type NodeFuture<'a, T> = Pin<Box<dyn Future<Output = Result<T, NodeError>> + Send + 'a>>;
+use super::error::{NodeError, NodeFuture};
+use super::eviction::{EvictionReport, EvictionRisk};
 
 /// A backend that stores bytes under keys, in this process ([`MemoryNode`](super::MemoryNode)) or on another machine.
 ///
@@ -201,38 +197,6 @@ impl NodeWrite<'_> {
             Some(expected) => node.insert_if(key, expected, value, ttl).await,
             None => node.insert(key, value, ttl).await.map(|()| true),
         }
-    }
-}
-
-/// Whether a server deletes keys early when its memory is full, from the lowest risk to the highest.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum EvictionRisk {
-    /// The store has no such setting, so one check is enough.
-    Impossible,
-    None,
-    /// The server replies to `INFO` without its policy.
-    Hidden,
-    /// The user may not run `INFO`.
-    Denied,
-    Evicts,
-}
-
-/// The result of asking a server about eviction.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug)]
-pub struct EvictionReport {
-    pub risk: EvictionRisk,
-    /// Whether the policy may evict keys, and the memory is nearly full.
-    pub evicts_soon: bool,
-    pub evicted_keys: u64,
-    /// Identifies the process that has counted `evicted_keys`. Each shard has its own count.
-    pub process: u64,
-}
-
-impl From<EvictionRisk> for EvictionReport {
-    fn from(risk: EvictionRisk) -> Self {
-        Self { risk, evicts_soon: false, evicted_keys: 0, process: 0 }
     }
 }
 

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use mtaio_runtime::{DynRuntime, Runtime, RuntimeExt};
 
-use super::cache_node::{CacheNode, EvictionReport, NodeFuture, NodeWrite, pass_calls};
-use super::error::NodeError;
+use super::cache_node::{CacheNode, NodeWrite, pass_calls};
+use super::error::{NodeError, NodeFuture};
+use super::eviction::EvictionReport;
 use crate::config::{ConfigError, MAX_DURATION, check};
 use crate::macros::{clone_fields, debug_shows};
 use crate::sync::lock;

@@ -1,16 +1,25 @@
-//! Nodes: the backends that store the bytes of shared caches.
+//! Nodes: the backends that store the bytes of shared caches. Leases use only their error, their
+//! future and their reports about eviction.
 
+#[cfg(feature = "shared-cache")]
 mod cache_node;
 mod error;
+mod eviction;
+#[cfg(feature = "shared-cache")]
 mod fault;
+#[cfg(feature = "shared-cache")]
 mod invalidation;
+#[cfg(feature = "shared-cache")]
 mod memory;
+#[cfg(feature = "shared-cache")]
 mod records;
 
-pub use self::cache_node::{
-    CacheNode, EvictionReport, EvictionRisk, NodeFuture, NodeWrite, RecordWrite,
+pub use self::error::{NodeError, NodeFuture};
+pub use self::eviction::{EvictionReport, EvictionRisk};
+#[cfg(feature = "shared-cache")]
+pub use self::{
+    cache_node::{CacheNode, NodeWrite, RecordWrite},
+    fault::{FaultNode, FaultNodeStats, Link, NodeFaults},
+    invalidation::{Invalidation, Invalidations, Invalidator},
+    memory::MemoryNode,
 };
-pub use self::error::NodeError;
-pub use self::fault::{FaultNode, FaultNodeStats, Link, NodeFaults};
-pub use self::invalidation::{Invalidation, Invalidations, Invalidator};
-pub use self::memory::MemoryNode;

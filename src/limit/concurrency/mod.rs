@@ -1,5 +1,4 @@
 //! A limiter for concurrent calls, and its permits.
 
 pub(super) mod concurrency_limiter;
-pub(super) mod drop_hint;
 pub(super) mod permit;

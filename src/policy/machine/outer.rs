@@ -10,14 +10,13 @@ use mtaio_runtime::{Ambient, Instant};
 
 use super::attempt::Legs;
 use super::call::{Call, Polled, Sleep, Timer, clear};
-use crate::limit::DropHint;
 use crate::policy::attempt::Attempt;
 use crate::policy::error::PolicyError;
 use crate::policy::limits::Permits;
 use crate::policy::order::Kind;
 use crate::policy::progress::{Progress, Reports};
 use crate::policy::retry::{Attempts, RetryStage};
-use crate::time::{Elapsed, Pause, recent, start_time};
+use crate::time::{DropHint, Elapsed, Pause, recent, start_time};
 
 /// The state of all stages of one call. Once the call has ended, they hold nothing.
 pub(super) struct Stack<'a, E> {

@@ -16,11 +16,6 @@ thread_local! {
     static DROPPED_AT: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
-#[inline]
-pub(in crate::limit) fn current() -> Option<Instant> {
-    DROPPED_AT.get()
-}
-
 /// Sets the hint until it is dropped. Hold it for one poll, never across an await.
 #[must_use]
 pub(crate) struct DropHint {
@@ -29,17 +24,16 @@ pub(crate) struct DropHint {
 
 impl DropHint {
     /// Returns when the future that is being polled will be dropped, if a load contains it.
-    #[cfg(feature = "policy")]
     #[inline]
     pub(crate) fn current() -> Option<Instant> {
-        current()
+        DROPPED_AT.get()
     }
 
     /// For a future that will be dropped at the current deadline, or with the load that contains it.
     #[inline]
     pub(crate) fn at_deadline() -> Option<Self> {
         let deadline = Ambient::current().deadline()?;
-        let outer = current();
+        let outer = Self::current();
         DROPPED_AT.set(Some(outer.map_or(deadline, |outer| outer.min(deadline))));
         Some(Self { outer })
     }
