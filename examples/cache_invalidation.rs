@@ -8,7 +8,6 @@
 mod common;
 
 use std::collections::HashMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -38,12 +37,12 @@ async fn query_price(database: &Database, product: &str) -> anyhow::Result<u32> 
 
 struct Shop<R> {
     rt: R,
-    prices: Arc<TtlCache<String, u32>>,
+    prices: TtlCache<String, u32>,
 }
 
 impl<R: Runtime> Shop<R> {
     fn new(rt: R, emitter: &EventEmitter) -> anyhow::Result<Self> {
-        let prices = Arc::new(TtlCache::new(&rt, 1_000)?);
+        let prices = TtlCache::new(&rt, 1_000)?;
         // This also keeps a load that is in flight from caching an outdated price.
         prices.invalidate_on(emitter, |change: &PricesChanged| match change {
             PricesChanged::Products(products) => Invalidate::keys(products),

@@ -5,7 +5,6 @@
 // The tag is the token's secret, so a newer token has a different tag. A late 401 for the old token
 // therefore can't remove the newer token, even while that token is being fetched.
 
-use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use mtaio::error::FlattenErr;
@@ -17,7 +16,7 @@ struct Token {
     use_until: SystemTime,
 }
 
-type Tokens = Arc<TtlCache<(), Token>>;
+type Tokens = TtlCache<(), Token>;
 
 fn tokens(rt: &impl Runtime) -> Result<Tokens, ConfigError> {
     let clock = rt.clone();
@@ -29,7 +28,7 @@ fn tokens(rt: &impl Runtime) -> Result<Tokens, ConfigError> {
         .tags_of(|_, token| [token.secret.clone()])
         .finish_loads_within(Duration::from_secs(5))
         .error_ttl(Duration::from_secs(1)); // The delay after a failed fetch.
-    Ok(Arc::new(cache.build(rt)?))
+    cache.build(rt)
 }
 
 async fn current(rt: &impl Runtime, tokens: &Tokens) -> anyhow::Result<String> {

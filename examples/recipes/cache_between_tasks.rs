@@ -1,7 +1,6 @@
-// Shares a cache between tasks, as a server does. The cache is in an `Arc`, and each task gets a
-// clone.
+// Shares a cache between tasks, as a server does. Each task gets a clone, and all clones have the
+// same entries.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use mtaio::error::FlattenErr;
@@ -12,14 +11,14 @@ use mtaio_tokio::Tokio;
 #[derive(Clone)]
 struct Users {
     rt: Tokio,
-    cache: Arc<TtlCache<u32, String>>,
+    cache: TtlCache<u32, String>,
 }
 
 impl Users {
     fn new(rt: &Tokio) -> Result<Self, ConfigError> {
         let cache = TtlCache::<u32, String>::builder(10_000); // Entries.
         let cache = cache.default_ttl(Duration::from_secs(60)).build(rt)?;
-        Ok(Self { rt: rt.clone(), cache: Arc::new(cache) })
+        Ok(Self { rt: rt.clone(), cache })
     }
 
     async fn get(&self, id: u32) -> anyhow::Result<String> {

@@ -1,12 +1,12 @@
 // Caches a load's error, so that callers get the same error for a while instead of starting another
 // load.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use mtaio::error::FlattenErr;
 use mtaio::{ConfigError, Runtime, TtlCache};
 
-type Profiles = Arc<TtlCache<u32, String>>;
+type Profiles = TtlCache<u32, String>;
 
 fn profiles(rt: &impl Runtime) -> Result<Profiles, ConfigError> {
     let cache = TtlCache::builder(10_000)
@@ -14,7 +14,7 @@ fn profiles(rt: &impl Runtime) -> Result<Profiles, ConfigError> {
         .error_ttl(Duration::from_secs(5))
         // Turns a hang into an error, which is cached too.
         .finish_loads_within(Duration::from_secs(2));
-    Ok(Arc::new(cache.build(rt)?))
+    cache.build(rt)
 }
 
 async fn profile(profiles: &Profiles, id: u32) -> anyhow::Result<String> {

@@ -5,8 +5,6 @@
 // call `invalidate_on` on the inner cache first. Otherwise, a read can copy the old value back into
 // the outer cache, for a whole TTL.
 
-use std::sync::Arc;
-
 use mtaio::cache::Invalidate;
 use mtaio::event::Event;
 use mtaio::{EventEmitter, TtlCache};
@@ -24,7 +22,7 @@ impl Event for PricesChanged {
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let emitter = EventEmitter::new();
-    let prices = Arc::new(TtlCache::<u32, u64>::new(&Tokio::current()?, 10_000)?);
+    let prices = TtlCache::<u32, u64>::new(&Tokio::current()?, 10_000)?;
     prices.invalidate_on(&emitter, |change: &PricesChanged| match change {
         PricesChanged::Products(ids) => Invalidate::Keys(ids.clone()),
         PricesChanged::All => Invalidate::All,

@@ -3,12 +3,12 @@
 //
 // It runs in the simulator, so it also needs `mtaio-sim`.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use mtaio::error::FlattenErr;
 use mtaio::{ConfigError, Runtime, RuntimeExt, TtlCache};
 
-struct Rates(Arc<TtlCache<String, u32>>);
+struct Rates(TtlCache<String, u32>);
 
 impl Rates {
     fn new(rt: &impl Runtime) -> Result<Self, ConfigError> {
@@ -18,7 +18,7 @@ impl Rates {
             // If a refresh hangs, there is time for another.
             .finish_loads_within(Duration::from_secs(5))
             .max_refreshes(8); // Protects the origin.
-        Ok(Self(Arc::new(cache.build(rt)?)))
+        Ok(Self(cache.build(rt)?))
     }
 
     async fn get(&self, currency: &str) -> anyhow::Result<u32> {

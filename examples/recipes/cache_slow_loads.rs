@@ -1,13 +1,13 @@
 // Finishes a load that takes longer than its callers wait, so that a later caller finds the value.
 // Set `error_ttl` a little longer than the time between calls.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
 use mtaio::error::FlattenErr;
 use mtaio::time::timeout;
 use mtaio::{ConfigError, Runtime, TtlCache};
 
-type Reports = Arc<TtlCache<u32, String>>;
+type Reports = TtlCache<u32, String>;
 
 fn reports(rt: &impl Runtime) -> Result<Reports, ConfigError> {
     let cache = TtlCache::builder(100)
@@ -15,7 +15,7 @@ fn reports(rt: &impl Runtime) -> Result<Reports, ConfigError> {
         // give the loader a concurrency limit with a `max_wait`.
         .finish_loads_within(Duration::from_secs(30))
         .error_ttl(Duration::from_secs(5)); // Or a caller that comes back never sees a failure.
-    Ok(Arc::new(cache.build(rt)?))
+    cache.build(rt)
 }
 
 async fn report(reports: &Reports, id: u32) -> anyhow::Result<String> {

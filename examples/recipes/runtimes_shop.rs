@@ -11,7 +11,7 @@ use mtaio::{EventEmitter, Runtime, TtlCache};
 
 async fn shop(rt: impl Runtime) -> anyhow::Result<()> {
     let supplier = Policy::standard(&rt, UnlessPermanent);
-    let prices = Arc::new(TtlCache::<String, u32>::new(&rt, 10_000)?);
+    let prices = TtlCache::<String, u32>::new(&rt, 10_000)?;
 
     let checkout = pipeline::<anyhow::Error>().then(async move |item: String| {
         let price = prices.get_or_load(&item, || supplier.run(fetch_price)).await.flatten_err()?;

@@ -5,8 +5,6 @@
 // cache another tenant's value. Read the task-local outside that body, and set it again for the
 // future. If your loader can take the tenant as an argument, pass it that way instead.
 
-use std::sync::Arc;
-
 use mtaio::TtlCache;
 use mtaio::error::FlattenErr;
 
@@ -14,7 +12,7 @@ tokio::task_local! {
     static TENANT: u32;
 }
 
-async fn plan(plans: &Arc<TtlCache<u32, String>>) -> anyhow::Result<String> {
+async fn plan(plans: &TtlCache<u32, String>) -> anyhow::Result<String> {
     let tenant = TENANT.get(); // Outside `load_plan`, which may run in the background.
     let load = move || TENANT.scope(tenant, load_plan());
     Ok(plans.get_or_refresh(&tenant, load).await.flatten_err()?)

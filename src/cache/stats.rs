@@ -108,7 +108,7 @@ impl<K, V, S> TtlCache<K, V, S> {
     /// Returns the capacity: a number of entries, or their total weight if there is a
     /// [weigher](super::TtlCacheBuilder::weigher).
     pub fn capacity(&self) -> u64 {
-        self.capacity.load(Ordering::Relaxed)
+        self.inner.capacity.load(Ordering::Relaxed)
     }
 
     /// Returns the number of entries. It includes expired entries that have not been freed.
@@ -117,7 +117,7 @@ impl<K, V, S> TtlCache<K, V, S> {
     /// have all been freed.
     #[doc(alias = "entry_count")]
     pub fn len(&self) -> usize {
-        (0..self.shards.len()).map(|shard| self.lock(shard).len()).sum()
+        (0..self.inner.shards.len()).map(|shard| self.lock(shard).len()).sum()
     }
 
     /// Returns whether the cache is empty.
@@ -129,7 +129,7 @@ impl<K, V, S> TtlCache<K, V, S> {
     /// [weigher](super::TtlCacheBuilder::weigher).
     #[doc(alias = "weighted_size")]
     pub fn weight(&self) -> u64 {
-        (0..self.shards.len()).map(|shard| self.lock(shard).stats().weight).sum()
+        (0..self.inner.shards.len()).map(|shard| self.lock(shard).stats().weight).sum()
     }
 
     /// Returns the counters of this cache.
@@ -142,13 +142,13 @@ impl<K, V, S> TtlCache<K, V, S> {
     /// they have all been freed, which [`maintain_every`](Self::maintain_every) does in the background.
     pub fn stats(&self) -> CacheStats {
         let mut stats = CacheStats::default();
-        for shard in 0..self.shards.len() {
+        for shard in 0..self.inner.shards.len() {
             let mut shard = self.lock(shard);
-            let oldest_load = shard.flights.oldest_load(|| self.rt.now());
+            let oldest_load = shard.flights.oldest_load(|| self.inner.rt.now());
             stats += CacheStats { oldest_load, ..shard.stats() };
         }
-        stats.stale = self.stale.load(Ordering::Relaxed);
-        if let Some(notifier) = &self.notifier {
+        stats.stale = self.inner.stale.load(Ordering::Relaxed);
+        if let Some(notifier) = &self.inner.notifier {
             stats.listener_panics = notifier.panics.load(Ordering::Relaxed);
         }
         stats

@@ -1,4 +1,3 @@
-use std::sync::Arc;
 use std::time::Duration;
 
 use mtaio::cache::{CacheStats, Invalidate, LoadError};
@@ -33,7 +32,7 @@ pub type BackendError = LoadError<PolicyError<Fault>>;
 #[derive(Clone)]
 pub struct Backend {
     store: Store,
-    cache: Arc<TtlCache<String, Option<u32>>>,
+    cache: TtlCache<String, Option<u32>>,
     policy: Policy<Fault>,
     calls: ConcurrencyLimiter,
     emitter: EventEmitter,
@@ -62,7 +61,6 @@ impl Backend {
             .ttl_of(|_, seats: &Option<u32>| seats.is_none().then_some(Duration::ZERO))
             .stale_on_error(Duration::from_secs(600))
             .build(rt)?;
-        let cache = Arc::new(cache);
         cache
             .invalidate_on(emitter, |change: &AircraftChanged| Invalidate::keys([&change.tailnum]));
 

@@ -89,7 +89,7 @@ impl<K: Hash + Eq + Clone + 'static, V: 'static> Inner<K, V> {
 
     fn suspect_where(&self, at: Instant, is_affected: impl Fn(&Near<V>) -> bool) {
         let mut keys = Vec::new();
-        for shard in 0..self.local.shards.len() {
+        for shard in 0..self.local.inner.shards.len() {
             self.local.edit(shard, |entries, _| {
                 for slot in entries.slots() {
                     let (key, near) = entries.item(slot);
@@ -161,7 +161,7 @@ where
             loop {
                 poll_fn(|cx| cache.poll_work(cx)).await;
                 cache.settle();
-                let empty = HashSet::with_hasher(cache.local.hasher.clone());
+                let empty = HashSet::with_hasher(cache.local.inner.hasher.clone());
                 let keys = mem::replace(&mut *lock(&cache.suspects.keys), empty);
                 let keys: Vec<K> = keys.into_iter().collect();
                 for keys in keys.chunks(cache.remote.max_concurrency()) {

@@ -117,7 +117,7 @@ where
         let watch = Watch::new(self, missing.iter().map(|one| &one.key));
         let pairs = watch.during(&gaps_of(&missing), pin!(load(keys_of(&missing)))).await;
         let mut loaded = match pairs.map(Few::from_iter) {
-            Ok(pairs) => with_values(missing, pairs, &self.local.hasher),
+            Ok(pairs) => with_values(missing, pairs, &self.local.inner.hasher),
             Err(error) => {
                 if removes_stale(&error) {
                     missing.iter().for_each(|one| self.local.remove_stale(&one.key));
@@ -147,7 +147,7 @@ where
     fn warn_if_stale(&self, missing: &[Missing<'_, K, V>], kind: &str) {
         let may_warn = log::wants_warnings() && self.settings.stale_on_error.is_some();
         if may_warn && missing.iter().any(|one| self.local.has_stale(&one.key)) {
-            self.local.log.stale_served(self.remote.runtime(), kind);
+            self.local.inner.log.stale_served(self.remote.runtime(), kind);
         }
     }
 

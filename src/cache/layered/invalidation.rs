@@ -63,7 +63,7 @@ where
                 Ok::<(), Box<dyn Error + Send + Sync>>(())
             }
         });
-        self.0.local.event_listeners.add(listener.clone());
+        self.0.local.inner.event_listeners.add(listener.clone());
         listener
     }
 }

@@ -157,7 +157,7 @@ impl<'a, K: Hash + Eq + Clone + 'static, V: 'static> Watch<'a, K, V> {
         let begun = cache.remote.runtime().now();
         let mut watch = Self { cache, ids: Few::with_capacity(keys.len()), begun };
         for key in keys {
-            watch.ids.push(cache.watches.add(cache.local.hasher.hash_one(key), begun));
+            watch.ids.push(cache.watches.add(cache.local.inner.hasher.hash_one(key), begun));
         }
         watch
     }

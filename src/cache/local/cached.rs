@@ -1,6 +1,5 @@
 use std::future::Future;
 use std::hash::{BuildHasher, Hash};
-use std::sync::Arc;
 
 use super::ttl_cache::TtlCache;
 use crate::cache::error::LoadError;
@@ -14,12 +13,11 @@ use crate::sync::KeyedState;
 /// # Examples
 ///
 /// ```
-/// use std::sync::Arc;
 /// use mtaio::TtlCache;
 /// use mtaio::cache::cached;
 ///
 /// # mtaio_sim::Sim::run(0, |rt| async move {
-/// let lengths = Arc::new(TtlCache::builder(100).build(&rt)?);
+/// let lengths = TtlCache::builder(100).build(&rt)?;
 /// let length = cached(&lengths, |word: &String| word.clone(), async |word: String| {
 ///     Ok::<_, std::io::Error>(word.len())
 /// });
@@ -31,7 +29,7 @@ use crate::sync::KeyedState;
 /// ```
 #[doc(alias = "memoize")]
 pub fn cached<K, V, S, A, Key, F>(
-    cache: &Arc<TtlCache<K, V, S>>,
+    cache: &TtlCache<K, V, S>,
     key: Key,
     f: F,
 ) -> Cached<K, V, Key, F, S>
@@ -39,12 +37,12 @@ where
     Key: Fn(&A) -> K,
     F: Callback<A>,
 {
-    Cached { cache: Arc::clone(cache), key, f }
+    Cached { cache: cache.clone(), key, f }
 }
 
 /// A function whose results are cached, returned by [`cached`].
 pub struct Cached<K, V, Key, F, S = KeyedState> {
-    cache: Arc<TtlCache<K, V, S>>,
+    cache: TtlCache<K, V, S>,
     key: Key,
     f: F,
 }
@@ -79,7 +77,7 @@ where
     }
 
     /// Returns the cache.
-    pub const fn cache(&self) -> &Arc<TtlCache<K, V, S>> {
+    pub const fn cache(&self) -> &TtlCache<K, V, S> {
         &self.cache
     }
 }

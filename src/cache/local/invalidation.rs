@@ -34,8 +34,8 @@ where
 {
     /// Removes the keys that `which` returns for each event.
     ///
-    /// This continues until you call [`Listener::off`], drop its [guard](Listener::guarded) or drop the cache. The
-    /// listener doesn't keep the cache alive.
+    /// This continues until you call [`Listener::off`], drop its [guard](Listener::guarded) or drop the
+    /// cache's last clone. The listener doesn't keep the cache alive.
     ///
     /// `events` is an [`EventEmitter`](crate::event::EventEmitter), for events of one type, or a [`View`], for named,
     /// filtered or mapped events. The keys are removed before listeners of normal priority run, so they never see the
@@ -52,7 +52,6 @@ where
     /// # Examples
     ///
     /// ```
-    /// use std::sync::Arc;
     /// use mtaio::cache::Invalidate;
     /// use mtaio::event::Event;
     /// use mtaio::{EventEmitter, TtlCache};
@@ -66,7 +65,8 @@ where
     /// }
     ///
     /// # mtaio_sim::Sim::run(0, |rt| async move {
-    /// let (cache, emitter) = (Arc::new(TtlCache::builder(100).build(&rt)?), EventEmitter::new());
+    /// let cache = TtlCache::builder(100).build(&rt)?;
+    /// let emitter = EventEmitter::new();
     /// cache.invalidate_on(&emitter, |event: &DataUpdated| Invalidate::keys(&event.affected_keys));
     ///
     /// cache.insert_many([("a".to_owned(), 1), ("b".to_owned(), 2)]);
@@ -84,14 +84,14 @@ where
     /// [`lease`](Self::lease) before the write to the origin. If another cache reports a change in the meantime, the
     /// lease is revoked.
     pub fn invalidate_on<T>(
-        self: &Arc<Self>,
+        &self,
         events: impl Into<View<T>>,
         which: impl Fn(&T) -> Invalidate<K> + Send + Sync + 'static,
     ) -> Listener
     where
         T: Send + Sync + 'static,
     {
-        let cache = Arc::downgrade(self);
+        let cache = self.downgrade();
         let which = Arc::new(which);
         let listener = events.into().on_invalidation(async move |event: &T| {
             let Some(cache) = cache.upgrade() else { return };
@@ -105,7 +105,7 @@ where
                 }
             }
         });
-        self.event_listeners.add(listener.clone());
+        self.inner.event_listeners.add(listener.clone());
         listener
     }
 }

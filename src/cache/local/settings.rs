@@ -100,14 +100,14 @@ impl CacheSettings {
 
 impl<K: Hash + Eq, V, S> TtlCache<K, V, S> {
     /// Whether the capacity limits the number of entries rather than their total weight.
-    pub(crate) const fn counts_entries(&self) -> bool {
-        self.functions.weigher.is_none()
+    pub(crate) fn counts_entries(&self) -> bool {
+        self.inner.functions.weigher.is_none()
     }
 
     #[cfg(feature = "settings")]
     pub(crate) fn settings(&self) -> CacheSettings {
         let settings = self.lock(0).expiry.settings.clone();
-        CacheSettings { capacity: self.capacity.load(Ordering::Relaxed), ..settings }
+        CacheSettings { capacity: self.inner.capacity.load(Ordering::Relaxed), ..settings }
     }
 
     /// Applies new settings while the cache is in use. In-flight loads and their waiters are unaffected.
@@ -129,17 +129,17 @@ impl<K: Hash + Eq, V, S> TtlCache<K, V, S> {
     /// nothing changes.
     pub fn apply(&self, settings: &CacheSettings) -> Result<(), ConfigError> {
         settings.validate()?;
-        let shards = self.shards.len();
+        let shards = self.inner.shards.len();
         // Every shard needs room for at least one entry.
         let capacity = settings.capacity.max(shards as u64);
         // Check before taking `changing`, whose holder may be waiting for the shard that a reentrant caller has locked.
-        refuse_reentry(&self.shards);
-        let changing = lock(&self.changing);
+        refuse_reentry(&self.inner.shards);
+        let changing = lock(&self.inner.changing);
         for shard in 0..shards {
             let capacity = part_of(capacity, shard, shards);
-            self.lock(shard).apply(capacity, settings.clone(), self.rt.now());
+            self.lock(shard).apply(capacity, settings.clone(), self.inner.rt.now());
         }
-        self.capacity.store(capacity, Ordering::Relaxed);
+        self.inner.capacity.store(capacity, Ordering::Relaxed);
         drop(changing);
         let _turn = self.turn();
         for shard in 0..shards {

@@ -48,14 +48,14 @@ impl<K, V, S: BuildHasher> TtlCache<K, V, S> {
     }
 
     pub(in crate::cache) fn invalidate_tag_number(&self, tag: u64) {
-        if self.functions.tags_of.is_none() {
+        if self.inner.functions.tags_of.is_none() {
             return;
         }
-        let tag = self.hasher.hash_one(tag);
+        let tag = self.inner.hasher.hash_one(tag);
         // The listener is notified of each entry before this returns.
-        let mut steps = if self.notifier.is_some() { usize::MAX } else { MAX_EAGER_DROPS };
+        let mut steps = if self.inner.notifier.is_some() { usize::MAX } else { MAX_EAGER_DROPS };
         let _turn = self.turn();
-        for shard in 0..self.shards.len() {
+        for shard in 0..self.inner.shards.len() {
             self.edit(shard, |entries, _| {
                 entries.void_tag(tag);
                 entries.free_void(&mut steps);
@@ -65,9 +65,9 @@ impl<K, V, S: BuildHasher> TtlCache<K, V, S> {
 
     /// Returns an entry's tags, hashed with this cache's secret and deduplicated.
     pub(in crate::cache) fn tags_of(&self, key: &K, value: &V) -> Vec<u64> {
-        let Some(tags_of) = &self.functions.tags_of else { return Vec::new() };
+        let Some(tags_of) = &self.inner.functions.tags_of else { return Vec::new() };
         let tags = tags_of(key, value).into_iter();
-        let mut tags: Vec<u64> = tags.map(|tag| self.hasher.hash_one(tag)).collect();
+        let mut tags: Vec<u64> = tags.map(|tag| self.inner.hasher.hash_one(tag)).collect();
         tags.sort_unstable();
         tags.dedup();
         tags

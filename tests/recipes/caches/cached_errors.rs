@@ -29,7 +29,7 @@ async fn a_key_that_fails_or_hangs_is_reloaded_rarely_until_it_recovers() {
         ORIGIN.start_incident(fault);
         // Ten requests per second for a minute, whose callers leave after a second.
         for _ in 0..600 {
-            let profiles = Arc::clone(&profiles);
+            let profiles = profiles.clone();
             tokio::spawn(tokio::time::timeout(SECOND, async move { profile(&profiles, 7).await }));
             sleep(SECOND / 10).await;
         }

@@ -1,7 +1,7 @@
 //! Which task-locals a callback sees, and the loader that doesn't depend on that.
 
 use std::future::pending;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 
 use mtaio::keyed::Debouncer;
 use mtaio::policy::{Attempt, Batcher, Hedge, Policy};
@@ -20,9 +20,9 @@ async fn load_plan() -> anyhow::Result<String> {
     _load_plan().await
 }
 
-fn cache<V: Clone>() -> Arc<TtlCache<u32, V>> {
+fn cache<V: Clone>() -> TtlCache<u32, V> {
     let cache = TtlCache::builder(10).default_ttl(MINUTE).stale_while_revalidate(60 * MINUTE);
-    Arc::new(cache.build(&StrictTokio).unwrap())
+    cache.build(&StrictTokio).unwrap()
 }
 
 fn tenant() -> Option<u32> {

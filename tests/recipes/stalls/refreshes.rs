@@ -148,7 +148,7 @@ mod profiles {
         let results = outcomes(async |world| {
             start_origin(&world);
             let profiles = profiles(&world.api).unwrap();
-            let cache = Arc::clone(&profiles);
+            let cache = profiles.clone();
             let request = world.api.spawn(async move { profile(&cache, 7).await.is_ok() });
             world.rt.sleep(SECOND / 20).await;
             world.api.stall(10 * MINUTE);

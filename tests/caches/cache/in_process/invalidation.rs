@@ -69,7 +69,6 @@ async fn it_listens_until_off_or_the_guard_is_gone<R: Runtime>(rt: R) {
 async fn a_dropped_cache_stops_listening<R: Runtime>(rt: R) {
     let (cache, emitter) = (cache(&rt), EventEmitter::new());
     let listener = cache.invalidate_on(&emitter, |_: &Cleared| Invalidate::All);
-    assert_eq!(Arc::strong_count(&cache), 1);
     drop(cache);
     assert!(!listener.is_listening());
     assert_eq!(emitter.emit(Cleared).await.ran, 0);

@@ -277,7 +277,6 @@ async fn callers_that_come_and_go_share_one_load<R: Runtime>(rt: R) {
     gate.open();
     eventually(&rt, "the value is cached", || service.cache.contains(&7)).await;
     assert_eq!(service.origin.loads(), 1);
-    eventually(&rt, "the load releases the cache", || Arc::strong_count(&service.cache) == 1).await;
 }
 
 on_every_runtime!(seeds = 5; callers_that_come_and_go_share_one_load);

@@ -12,6 +12,7 @@ mod against_model;
 mod allocations;
 mod batch_loads;
 mod cached_errors;
+mod clones;
 mod deadlines;
 mod extreme_values;
 mod fast_path;
