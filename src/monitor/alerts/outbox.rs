@@ -26,7 +26,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The alerts that were raised but not yet handled.
 pub(crate) struct Outbox {
     pub(crate) queue: Queue<Alert>,
-    retries: Arc<Retries>,
+    pub(super) retries: Arc<Retries>,
     /// Handler calls that failed or panicked during an emit.
     failed: AtomicU64,
     /// The thread that is polling a handler right now.
