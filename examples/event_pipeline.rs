@@ -7,7 +7,6 @@
 
 mod common;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
@@ -44,7 +43,7 @@ async fn enrich((user_id, kind): (u32, &'static str)) -> anyhow::Result<Processe
 
 async fn run(rt: impl Runtime) -> anyhow::Result<()> {
     let actions = pipeline::<anyhow::Error>().then(validate).then(enrich);
-    let actions = Arc::new(actions.open(&rt).await?);
+    let actions = actions.open(&rt).await?;
 
     let emitter = EventEmitter::builder()
         .on_error(|event, failure| println!("  {} {}", event.name(), with_causes(&failure.error)))
@@ -52,7 +51,7 @@ async fn run(rt: impl Runtime) -> anyhow::Result<()> {
 
     // A handler that captured the emitter itself would create a reference cycle.
     let results = emitter.downgrade();
-    let handler = Arc::clone(&actions);
+    let handler = actions.clone();
     emitter.named::<UserAction>("user_action").on(async move |action: &UserAction| {
         // `emit` waits for its handlers, so a stage that hangs would hold up all later actions.
         let processing = timeout(&rt, Duration::from_secs(5), handler.process(action.clone()));

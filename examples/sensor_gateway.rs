@@ -6,12 +6,7 @@
 //!
 //! **A reading that got `ok` is uploaded, or else the gateway exits with an error.** The same holds
 //! for its alarm. That takes two rules: each stage waits for the next one instead of dropping, and
-//! a shutdown stops only the source, whose end then flows downstream.
-//!
-//! ```text
-//! connections -> calibration -> stream -> averages -> uploads
-//!                                                  -> alarms -> pager, alarm log
-//! ```
+//! a shutdown stops the stages in the order in which a reading passes them.
 //!
 //! ```text
 //! cargo run --example sensor_gateway -- --runtime smol
@@ -24,24 +19,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use futures::io::BufReader;
-use futures::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, StreamExt};
-use mtaio::cache::{
-    CacheNode, DistributedCache, Eviction, Invalidate, Invalidations, LayeredCache, MemoryNode,
-};
+use futures::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+use mtaio::cache::{DistributedCache, Eviction, Invalidate, LayeredCache, MemoryNode, TtlCache};
 use mtaio::error::FlattenErr;
-use mtaio::event::{Event, EventStream};
 use mtaio::limit::{AdaptiveRateLimiter, Rate};
 use mtaio::monitor::{Alert, Monitor, Registry, Rule, Signal};
 use mtaio::pipeline::pipeline;
 use mtaio::policy::Retry;
 use mtaio::queue::{BatchWriter, Overflow};
-use mtaio::supervisor::Supervisor;
 use mtaio::time::{Step, cascade, timeout};
-use mtaio::{
-    Accept, CancellationToken, DynRuntime, EventEmitter, Network, ResourceScope, RuntimeExt,
-    TaskExecutor, TtlCache,
-};
+use mtaio::{Accept, DynRuntime, EventEmitter, Network, ResourceScope, RuntimeExt, TaskExecutor};
 use tracing_subscriber::filter::LevelFilter;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -58,14 +45,24 @@ struct Limits {
     max_pending: usize,
 }
 
+/// What the stages share.
+#[derive(Clone)]
+struct Gateway {
+    rt: DynRuntime,
+    limits: Limits,
+    /// The lines that devices have sent.
+    intake: EventEmitter,
+    /// The results of the stages.
+    results: EventEmitter,
+    uploads: BatchWriter<Row>,
+}
+
 #[derive(Clone, Copy)]
 struct Reading {
     device: u32,
     time: u64,
     celsius: f64,
 }
-
-struct Recalibrated(u32);
 
 #[derive(Clone, Copy)]
 struct Row {
@@ -75,33 +72,9 @@ struct Row {
     has_overheated: bool,
 }
 
-struct Alarm(String);
-
-impl Event for Reading {
-    const NAME: &'static str = "reading";
-}
-
-impl Event for Recalibrated {
-    const NAME: &'static str = "recalibrated";
-}
-
-impl Event for Row {
-    const NAME: &'static str = "row";
-}
-
-impl Event for Alarm {
-    const NAME: &'static str = "alarm";
-}
-
 #[derive(Debug, thiserror::Error)]
 #[error("the API rejected an invalid row")]
 struct InvalidRow;
-
-/// Stands in for a connection to a cache server, which reports the keys that change.
-fn connect_to_cache(rt: &DynRuntime) -> Result<(Invalidations, impl CacheNode + use<>)> {
-    let node = MemoryNode::new(rt, 16 << 20)?;
-    Ok((node.invalidations(10_000)?, node))
-}
 
 /// Stands in for a query of a device's calibration, in thousandths of a degree.
 async fn query_offset(device: u32) -> Result<Option<i32>> {
@@ -116,13 +89,13 @@ async fn upload(rows: Vec<Row>) -> Result<f64> {
 }
 
 /// Stands in for a request to your paging service.
-async fn send_page(alarm: &Alarm) -> Result<()> {
-    println!("paging: {}", alarm.0);
+async fn send_page(alarm: &str) -> Result<()> {
+    println!("paging: {alarm}");
     Ok(())
 }
 
 /// Stands in for an insert into a log of alarms.
-async fn log_alarm(_alarm: &Alarm) -> Result<()> {
+async fn log_alarm(_alarm: &str) -> Result<()> {
     Ok(())
 }
 
@@ -133,69 +106,48 @@ async fn serve(
     limits: Limits,
     signal: impl Future<Output = ()>,
 ) -> Result<()> {
-    // The scope closes its resources in reverse order, and fails if one of them has lost anything.
-    let scope = ResourceScope::new(&rt).close_within(60 * SECOND)?;
-    let gateway = scope.run(async |scope| -> Result<()> {
-        let registry = Registry::new();
-        let monitor = start_monitor(&rt, &registry)?;
-        scope.add_with("monitor", monitor, async |monitor| monitor.shutdown().await);
-        let uploads = start_uploads(&rt, limits)?;
-        scope.add_with("uploads", uploads.clone(), async |it| it.shutdown(10 * SECOND).await);
+    let uploads = start_uploads(&rt, limits)?;
+    let [intake, results] = [(); 2].map(|()| EventEmitter::new());
+    let gateway = Gateway { rt, limits, intake, results, uploads };
 
-        // Each stage has its own emitter, so that it can end after the stage before it.
-        let [intake, calibrated, rows] = [(); 3].map(|()| EventEmitter::new());
-        calibrate(&rt, scope, limits, &intake, &calibrated).await?;
-        let readings = calibrated.of::<Reading>().stream(Overflow::Block(1_000))?;
-        raise_alarms(&rt, scope, &rows)?;
+    // The scope stops its entries in reverse order, and fails if one of them has lost anything.
+    let service = ResourceScope::new(&gateway.rt).run(async |scope| -> Result<()> {
+        scope.add("monitor", start_monitor(gateway.clone())?);
+        scope.add("uploads", gateway.uploads.clone());
+        raise_alarms(&gateway, scope)?;
+        average(gateway.clone(), scope)?;
+        calibrate(gateway.clone(), scope).await?;
 
-        let watched = intake.clone();
-        registry.watch("intake", move || watched.stats())?;
-        let watched = uploads.clone();
-        registry.watch("uploads", move || watched.stats())?;
-
-        // Only the source watches the token.
-        let stop = CancellationToken::new();
-        let tasks = Supervisor::new(&rt, &stop);
-        let connections = TaskExecutor::new(&rt).limit(limits.max_devices)?;
-        tasks.try_spawn_once("averages", average(rt.clone(), limits, readings, rows, uploads));
-        tasks.try_spawn_once("connections", async move {
-            let accepting = accept(&rt, listener, &connections, &intake);
-            let result = stop.run_until_cancelled(accepting).await;
+        let connections = TaskExecutor::new(&gateway.rt).limit(limits.max_devices)?;
+        scope.add_task("connections", async move |stop| {
+            let result = stop.run_until_cancelled(accept(gateway, listener, &connections)).await;
             // Devices resend the lines that get no reply, so cutting them off loses nothing.
             let _report = connections.shutdown(Duration::ZERO).await;
-            calibrated.close();
             result.unwrap_or(Ok(()))
         });
-        Ok(tasks.run_until(signal, 8 * SECOND).await?)
+        scope.serve_until(signal, 25 * SECOND).await;
+        Ok(())
     });
-    gateway.await.into_result().flatten_err()
+    service.await.into_result().flatten_err()
 }
 
-async fn accept(
-    rt: &DynRuntime,
-    listener: impl Accept,
-    connections: &TaskExecutor,
-    intake: &EventEmitter,
-) -> Result<()> {
+async fn accept(gateway: Gateway, listener: impl Accept, connections: &TaskExecutor) -> Result<()> {
     loop {
         match listener.accept().await {
             Ok((socket, _)) => {
-                let device = read_lines(rt.clone(), socket, intake.clone());
+                let device = read_lines(gateway.clone(), socket);
                 connections.try_spawn_when_ready("connection", device).await?;
             }
             Err(error) => {
                 eprintln!("failed to accept: {error}"); // Such as too many open files.
-                rt.sleep(SECOND / 10).await;
+                gateway.rt.sleep(SECOND / 10).await;
             }
         }
     }
 }
 
-async fn read_lines(
-    rt: DynRuntime,
-    socket: impl AsyncRead + AsyncWrite + Unpin,
-    intake: EventEmitter,
-) -> Result<()> {
+async fn read_lines(gateway: Gateway, socket: impl AsyncRead + AsyncWrite + Unpin) -> Result<()> {
+    let Gateway { rt, intake, .. } = gateway;
     let mut socket = BufReader::with_capacity(1_024, socket);
     loop {
         // The timeouts keep a silent device from holding its connection forever.
@@ -219,82 +171,66 @@ async fn read_lines(
 async fn emit_line(intake: &EventEmitter, line: &[u8]) -> Option<bool> {
     let words: Vec<_> = std::str::from_utf8(line).ok()?.split_whitespace().collect();
     let report = match words[..] {
-        [device, "recalibrated"] => intake.emit(Recalibrated(device.parse().ok()?)).await,
-        [device, time, celsius] => {
+        [id, "recalibrated"] => intake.emit_named("recalibrated", id.parse::<u32>().ok()?).await,
+        [id, time, celsius] => {
             let celsius = celsius.parse().ok().filter(|it| (-273.15..1_000.0).contains(it))?;
-            let reading =
-                Reading { device: device.parse().ok()?, time: time.parse().ok()?, celsius };
-            intake.emit(reading).await
+            let reading = Reading { device: id.parse().ok()?, time: time.parse().ok()?, celsius };
+            intake.emit_named("reading", reading).await
         }
         _ => return None,
     };
     Some(report.is_ok())
 }
 
-/// Adds its device's offset to each reading of `intake`, and emits the result on `calibrated`.
-async fn calibrate(
-    rt: &DynRuntime,
-    scope: &ResourceScope,
-    limits: Limits,
-    intake: &EventEmitter,
-    calibrated: &EventEmitter,
-) -> Result<()> {
-    let (changes, node) = connect_to_cache(rt)?;
+/// Adds its device's offset to each reading.
+async fn calibrate(gateway: Gateway, scope: &ResourceScope) -> Result<()> {
+    let Gateway { rt, limits, intake, results, .. } = gateway;
+    let node = MemoryNode::new(&rt, 16 << 20)?; // Or your connection to Redis.
+    let changes = node.invalidations(10_000)?;
     let shared = DistributedCache::<u32, i32>::builder().namespace("offsets").node("cache", node);
-    let offsets = LayeredCache::builder(&shared.default_ttl(3_600 * SECOND).build(rt)?);
+    let offsets = LayeredCache::builder(&shared.default_ttl(3_600 * SECOND).build(&rt)?);
     let offsets = offsets.local_capacity(limits.max_devices).invalidations(changes).build()?;
-    offsets.invalidate_on(intake, |changed: &Recalibrated| Invalidate::keys([changed.0]));
+    offsets.invalidate_on(intake.named("recalibrated"), |id: &u32| Invalidate::keys([*id]));
+    scope.add("offsets", offsets.clone());
 
     let clock = rt.clone();
-    let add_offset = async move |reading: Reading| {
-        let offset = offset_of(&clock, &offsets, reading.device).await?;
+    let add_offset = async move |reading @ Reading { device, .. }: Reading| {
+        // There is no fallback, since a guessed offset would give wrong values.
+        let query = cascade(&clock, [SECOND, 5 * SECOND], move |_: Step| query_offset(device))?;
+        let offset = offsets.get_or_load(&device, async || query.await.flatten_err()).await;
+        let offset = f64::from(offset.flatten_err()?.unwrap_or(0)) / 1_000.0;
         anyhow::Ok(Reading { celsius: reading.celsius + offset, ..reading })
     };
     let retry = Retry::builder().unless_permanent().build()?;
-    let stages = pipeline::<anyhow::Error>().then(add_offset).retry(rt, retry);
-    let stages = Arc::new(stages.open(rt).await?);
-    scope
-        .add_with("calibration", Arc::clone(&stages), async |it| it.shutdown().await.flatten_err());
+    let stages = pipeline::<anyhow::Error>().then(add_offset).retry(&rt, retry).open(&rt).await?;
+    scope.add("calibration", stages.clone());
 
-    let calibrated = calibrated.clone();
-    intake.on(async move |reading: &Reading| {
+    intake.named("reading").on(async move |reading: &Reading| {
         let reading = stages.process(*reading).await.flatten_err()?;
-        ensure!(calibrated.emit(reading).await.is_ok(), "the gateway is stopping");
+        ensure!(results.emit_named("calibrated", reading).await.is_ok(), "the gateway is stopping");
         Ok(())
     });
     Ok(())
 }
 
-async fn offset_of(rt: &DynRuntime, offsets: &LayeredCache<u32, i32>, device: u32) -> Result<f64> {
-    // There is no fallback, since a guessed offset would give wrong values.
-    let query = cascade(rt, [SECOND, 5 * SECOND], move |_: Step| query_offset(device))?;
-    let offset =
-        offsets.get_or_load(&device, async || query.await.flatten_err()).await.flatten_err()?;
-    Ok(f64::from(offset.unwrap_or(0)) / 1_000.0)
-}
-
-/// Reads `readings` to their end, and passes each one on with its device's moving average.
-async fn average(
-    rt: DynRuntime,
-    limits: Limits,
-    mut readings: EventStream<Reading>,
-    rows: EventEmitter,
-    uploads: BatchWriter<Row>,
-) -> Result<()> {
-    // With a time to live, every window would expire while an outage stalls this loop.
+/// Passes each calibrated reading on with its device's moving average.
+fn average(gateway: Gateway, scope: &ResourceScope) -> Result<()> {
+    let Gateway { rt, limits, results, uploads, .. } = gateway;
+    // With a time to live, every window would expire while an outage stalls the handler.
     let windows = TtlCache::builder(limits.max_devices).default_ttl(None);
-    let windows = windows.eviction(Eviction::Lru).build(&rt)?;
+    let windows = Arc::new(windows.eviction(Eviction::Lru).build(&rt)?);
 
-    while let Some(reading) = readings.next().await {
+    let readings = results.named("calibrated");
+    let pass_on = async move |reading: &Reading| {
         let mut window: VecDeque<Row> = windows.remove(&reading.device).unwrap_or_default();
         let row = slide(&mut window, *reading);
         windows.insert(reading.device, window);
 
-        if let Some(row) = row {
-            ensure!(rows.emit(row).await.is_ok(), "an alarm was lost");
-            uploads.put(row).await.ok().context("the uploads have stopped")?;
-        }
-    }
+        let Some(row) = row else { return Ok(()) };
+        ensure!(results.emit_named("row", row).await.is_ok(), "an alarm was lost");
+        uploads.put(row).await.ok().context("the uploads have stopped")
+    };
+    scope.add("averages", readings.subscribe_buffered(&rt, Overflow::Block(1_000), pass_on)?);
     Ok(())
 }
 
@@ -313,25 +249,19 @@ fn slide(window: &mut VecDeque<Row>, reading: Reading) -> Option<Row> {
     Some(row)
 }
 
-fn raise_alarms(rt: &DynRuntime, scope: &ResourceScope, rows: &EventEmitter) -> Result<()> {
-    let alarms = EventEmitter::new();
-    rows.of::<Row>()
-        .filter(|row| row.has_overheated)
-        .map(|row| Alarm(format!("device {} is at {:.1} °C", row.reading.device, row.average)))
-        .pipe(&alarms);
+fn raise_alarms(Gateway { rt, results, .. }: &Gateway, scope: &ResourceScope) -> Result<()> {
+    let rows = results.named::<Row>("row").filter(|row| row.has_overheated);
+    let alarms =
+        rows.map_value(|it| format!("device {} is at {:.1} °C", it.reading.device, it.average));
 
     // Each handler has its own task and buffer, so one that panics or is slow spares the other.
-    let alarms = alarms.of::<Alarm>();
-    let buffer = Overflow::Block(10_000);
     let clock = rt.clone();
-    let page = async move |alarm: &Alarm| timeout(&clock, 10 * SECOND, send_page(alarm)).await?;
-    let pager = alarms.subscribe_buffered(rt, buffer, page)?;
-    scope.add_with("pager", pager, async |it| it.shutdown(5 * SECOND).await);
+    let page = async move |alarm: &String| timeout(&clock, 10 * SECOND, send_page(alarm)).await?;
+    scope.add("pager", alarms.subscribe_buffered(rt, Overflow::Block(10_000), page)?);
 
     let clock = rt.clone();
-    let log = async move |alarm: &Alarm| timeout(&clock, 10 * SECOND, log_alarm(alarm)).await?;
-    let log = alarms.subscribe_buffered(rt, buffer, log)?;
-    scope.add_with("alarm log", log, async |it| it.shutdown(5 * SECOND).await);
+    let log = async move |alarm: &String| timeout(&clock, 10 * SECOND, log_alarm(alarm)).await?;
+    scope.add("alarm log", alarms.subscribe_buffered(rt, Overflow::Block(10_000), log)?);
     Ok(())
 }
 
@@ -350,11 +280,15 @@ fn start_uploads(rt: &DynRuntime, limits: Limits) -> Result<BatchWriter<Row>> {
     Ok(writer.build(write, |error: &anyhow::Error| error.is::<InvalidRow>())?)
 }
 
-fn start_monitor(rt: &DynRuntime, registry: &Registry) -> Result<Monitor> {
+fn start_monitor(Gateway { rt, intake, uploads, .. }: Gateway) -> Result<Monitor> {
+    let registry = Registry::new();
+    registry.watch("intake", move || intake.stats())?;
+    registry.watch("uploads", move || uploads.stats())?;
+
     let backlog = Signal::value("mtaio_batch_writer_oldest_item_seconds");
     let failures = Signal::increase("mtaio_emitter_failed_total", 300 * SECOND);
-    let monitor = Monitor::builder(rt)
-        .registry(registry)
+    let monitor = Monitor::builder(&rt)
+        .registry(&registry)
         .without_system()
         .interval(60 * SECOND)
         .rule(Rule::above("uploads_are_behind", backlog, 300.0))

@@ -1,7 +1,5 @@
 // A handler that runs each event through a pipeline, and emits the result.
 
-use std::sync::Arc;
-
 use mtaio::EventEmitter;
 use mtaio::error::FlattenErr;
 use mtaio::pipeline::pipeline;
@@ -16,7 +14,7 @@ async fn validate(amount: i64) -> anyhow::Result<i64> {
 async fn main() -> anyhow::Result<()> {
     let rt = Tokio::current()?;
     let orders = pipeline::<anyhow::Error>().then(validate).map(|cents| cents as f64 / 100.0);
-    let orders = Arc::new(orders.open(&rt).await?);
+    let orders = orders.open(&rt).await?;
 
     // The hook also sees failures of the inner emit, whose report is dropped.
     let emitter = EventEmitter::builder()
@@ -26,7 +24,7 @@ async fn main() -> anyhow::Result<()> {
         .build();
     // A handler that captured its own emitter would create a reference cycle.
     let results = emitter.downgrade();
-    let pipeline = Arc::clone(&orders);
+    let pipeline = orders.clone();
     emitter.named::<i64>("order").on(async move |cents: &i64| {
         let amount = pipeline.process(*cents).await.flatten_err()?;
         results.emit_named("order.paid", amount).await;

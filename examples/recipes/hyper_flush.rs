@@ -1,26 +1,24 @@
 // A server whose handlers send items to a shared pipeline, which is shut down after the server. It
 // needs `axum` and `mtaio-hyper`.
 //
-// The flush's timeout, `drain_within` and any delay for a load balancer together must fit within
-// your platform's grace period.
+// Keep the budget of 25 s below your platform's grace period.
 
 use std::time::Duration;
 
-use mtaio::error::FlattenErr;
 use mtaio::pipeline::BoxOpened;
-use mtaio::time::timeout;
-use mtaio::{CancellationToken, Runtime};
+use mtaio::{ResourceScope, Runtime};
 use mtaio_hyper::Server;
 
 async fn serve(
     rt: &impl Runtime,
     server: Server,
     router: axum::Router,
-    orders: &BoxOpened<String, u64, anyhow::Error>,
-    stop: &CancellationToken,
+    orders: BoxOpened<String, u64, anyhow::Error>,
+    signal: impl Future<Output = ()>,
 ) -> anyhow::Result<()> {
-    // No `?` here, or a drain timeout would skip the flush.
-    let drained = server.serve(router, stop).await;
-    timeout(rt, Duration::from_secs(4), orders.shutdown()).await?.flatten_err()?;
-    Ok(drained?)
+    let scope = ResourceScope::new(rt);
+    scope.add("orders", orders);
+    scope.add_task("server", async move |stop| server.serve(router, &stop).await);
+    scope.serve_until(signal, Duration::from_secs(25)).await;
+    Ok(scope.close().await?)
 }

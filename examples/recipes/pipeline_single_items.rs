@@ -1,8 +1,6 @@
 // Opens a pipeline once, and processes single items, as a request or event handler does. A stage
 // that needs setup or a final flush implements the `Stage` trait.
 
-use std::sync::Arc;
-
 use mtaio::error::FlattenErr;
 use mtaio::pipeline::{BoxOpened, Stage, pipeline};
 use mtaio_tokio::Tokio;
@@ -30,9 +28,9 @@ impl Stage<u64> for AddTax {
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
     let rt = Tokio::current()?;
-    let checkout = pipeline::<anyhow::Error>().then(AddTax { percent: 20 }).open(&rt).await?;
     // Give each handler a clone. The parameters are the input, the output and the error.
-    let checkout: Arc<BoxOpened<u64, u64, anyhow::Error>> = Arc::new(checkout);
+    let checkout: BoxOpened<u64, u64, anyhow::Error> =
+        pipeline::<anyhow::Error>().then(AddTax { percent: 20 }).open(&rt).await?;
 
     assert_eq!(checkout.process(1_000).await.flatten_err()?, 1_200);
     assert_eq!(checkout.process(0).await.flatten_err().unwrap_err().to_string(), "nothing to pay");

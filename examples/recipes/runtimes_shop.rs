@@ -17,9 +17,9 @@ async fn shop(rt: impl Runtime) -> anyhow::Result<()> {
         let price = prices.get_or_load(&item, || supplier.run(fetch_price)).await.flatten_err()?;
         anyhow::Ok(format!("{item} costs {price} EUR"))
     });
-    let checkout = Arc::new(checkout.open(&rt).await?);
+    let checkout = checkout.open(&rt).await?;
 
-    let (events, orders) = (EventEmitter::new(), Arc::clone(&checkout));
+    let (events, orders) = (EventEmitter::new(), checkout.clone());
     events.named("order").on(async move |item: &String| {
         println!("{}", orders.process(item.clone()).await.flatten_err()?);
         anyhow::Ok(())

@@ -1,5 +1,5 @@
 // The service of "Getting started" after its last step: a cache with stale values, in front of a
-// policy.
+// policy, and a graceful shutdown.
 //
 // Keep the subscriber in `main`. Without it, nothing logs the failure of a reload.
 
@@ -11,7 +11,7 @@ use axum::{Router, http::StatusCode, routing::get};
 use mtaio::callback::Callback;
 use mtaio::error::{FlattenErr, is_rejected, is_timed_out};
 use mtaio::policy::{LogErrors, Policy, PolicySettings, UnlessPermanent};
-use mtaio::{GiveUp, Runtime, TtlCache};
+use mtaio::{GiveUp, ResourceScope, Runtime, TtlCache};
 use reqwest::Client;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -91,8 +91,14 @@ fn status(error: &anyhow::Error) -> StatusCode {
 async fn main() -> anyhow::Result<()> {
     tracing_subscriber::fmt::init();
     LazyLock::force(&HTTP); // Builds the client now, rather than in the first request.
-    let prices = Arc::new(Prices::new(&mtaio_tokio::Tokio::current()?)?);
+    let rt = mtaio_tokio::Tokio::current()?;
+    let prices = Arc::new(Prices::new(&rt)?);
     let app = Router::new().route("/prices/{item}", get(handle)).with_state(prices);
     let listener = tokio::net::TcpListener::bind("127.0.0.1:8080").await?;
-    Ok(axum::serve(listener, app).await?)
+
+    let scope = ResourceScope::new(&rt);
+    let server = axum::serve(listener, app);
+    scope.add_task("server", |stop| server.with_graceful_shutdown(stop.cancelled()));
+    scope.serve_until(mtaio_tokio::shutdown_signal()?, 8 * SECOND).await;
+    Ok(scope.close().await?)
 }

@@ -42,6 +42,8 @@ mod layered_redis;
 mod metrics_alerts;
 mod resource_scope;
 mod sensor_gateway;
+#[cfg(unix)]
+mod sensor_gateway_process;
 #[path = "../../../tests/recipes/support/service.rs"]
 mod service;
 mod stream_windows;

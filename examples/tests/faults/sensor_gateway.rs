@@ -6,6 +6,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use futures::StreamExt;
 use futures::future::{join, join_all};
 use mtaio_sim::net::{Connection, Link, Net};
 use mtaio_sim::{Explore, Sim};
@@ -37,10 +38,6 @@ thread_local! {
     static UPLOADED: Cell<Option<usize>> = const { Cell::new(None) };
 }
 
-fn connect_to_cache(rt: &DynRuntime) -> Result<(Invalidations, impl CacheNode + use<>)> {
-    _connect_to_cache(rt)
-}
-
 async fn query_offset(device: u32) -> Result<Option<i32>> {
     if UPLOADED.get().is_none() {
         call(DATABASE, device).await?;
@@ -59,7 +56,7 @@ async fn upload(rows: Vec<Row>) -> Result<f64> {
     Ok(LOAD.get())
 }
 
-async fn send_page(alarm: &Alarm) -> Result<()> {
+async fn send_page(alarm: &str) -> Result<()> {
     if UPLOADED.get().is_some() {
         return Ok(());
     }
@@ -67,7 +64,7 @@ async fn send_page(alarm: &Alarm) -> Result<()> {
     _send_page(alarm).await
 }
 
-async fn log_alarm(_alarm: &Alarm) -> Result<()> {
+async fn log_alarm(_alarm: &str) -> Result<()> {
     assert!(!ALARM_LOG_PANICS.get(), "on purpose");
     Ok(())
 }
@@ -380,8 +377,8 @@ fn sigterm_in_a_burst_loses_no_acknowledged_reading_and_no_alarm() {
 
 #[test]
 fn sigterm_in_an_outage_is_an_error() {
-    // The readings fit into the writer, or else they also fill the stream.
-    for (count, cause) in [(10, "uploads"), (100, "averages")] {
+    // The readings fit into the writer, or else they also fill the buffer before it.
+    for (count, cause) in [(10, "100 discarded"), (100, "800 unfinished")] {
         simulate(async |rt| {
             API.start_incident(Fault::Fail);
             let result = gateway(&rt, LIMITS, async |net| report(net, 0..10, count, SECOND).await);

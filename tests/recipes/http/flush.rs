@@ -1,11 +1,9 @@
 //! A server that is shut down while a request is in its pipeline.
 
-use std::sync::Arc;
-
 use http::Request;
 use mtaio::RuntimeExt;
 use mtaio::pipeline::{Stage, pipeline};
-use mtaio_hyper::{Client, DrainTimeout};
+use mtaio_hyper::Client;
 
 use crate::jobs::simulated::{call, net, sim, simulate, sleep};
 use crate::support::{Fault, SECOND, Service};
@@ -33,23 +31,21 @@ impl Stage<String> for Store {
 async fn shut_down_during_a_request() -> anyhow::Result<()> {
     let host = net().host("shop");
     let orders = pipeline::<anyhow::Error>().then(Store).open(&host).await?;
-    let orders: Arc<BoxOpened<_, _, _>> = Arc::new(orders);
-    let shared = Arc::clone(&orders);
+    let shared = orders.clone();
     let order = async move || shared.process("tea".to_owned()).await.is_ok().to_string();
     let server = Server::builder().bind(&host, "0.0.0.0:80")?;
 
     let request = Request::post("http://shop/").body(String::new())?;
     let _response = host.spawn(Client::new(&host).send(request));
-    let stop = CancellationToken::new();
-    stop.cancel_on(&host, sleep(SECOND));
-    serve(&host, server, axum::Router::new().fallback(order), &orders, &stop).await
+    serve(&host, server, axum::Router::new().fallback(order), orders, sleep(SECOND)).await
 }
 
 #[test]
 fn the_pipeline_is_flushed_although_a_request_hangs() {
     simulate(async || {
         DATABASE.start_incident(Fault::Hang);
-        assert!(shut_down_during_a_request().await.unwrap_err().is::<DrainTimeout>());
+        let error = shut_down_during_a_request().await.unwrap_err();
+        assert!(error.to_string().starts_with("`server` did not close"), "{error:#}");
         assert_eq!(LOG.succeeded().len(), 1);
         Ok(())
     });
@@ -73,7 +69,7 @@ fn a_flush_that_hangs_is_reported() {
         LOG.hang_once();
         let start = sim().now();
         let error = shut_down_during_a_request().await.unwrap_err();
-        assert!(mtaio::error::is_timed_out(error.as_ref()), "{error:#}");
+        assert!(error.to_string().contains("the stages did not close within"), "{error:#}");
         assert!(sim().now() - start < 30 * SECOND);
         Ok(())
     });

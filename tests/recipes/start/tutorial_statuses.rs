@@ -1,8 +1,8 @@
 //! The price service with its own `fetch_price`, and a supplier that rejects some names.
 
 use mtaio_test::callers::Callers;
-use mtaio_tokio::StrictTokio;
 
+use super::tutorial::mtaio_tokio::{self, StrictTokio};
 use super::tutorial::{response, tokio};
 use crate::support::{Service, tracing_subscriber};
 

@@ -8,12 +8,14 @@
 )]
 
 mod abandoned;
+mod components;
 mod failures;
 mod limits;
 mod model;
 mod nested;
 mod opening;
 mod order;
+mod pipelines;
 mod probe;
 mod runtime_shutdown;
 mod shared;
