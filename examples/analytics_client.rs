@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::executor::block_on;
-use mtaio::queue::{BatchWriter, FlushError};
+use mtaio::batch::{BatchWriter, FlushError};
 use mtaio::time::timeout;
 use mtaio::{Ambient, DynRuntime, Runtime, RuntimeExt, Task, with_causes};
 use mtaio_smol::Smol;

@@ -20,13 +20,14 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use futures::io::{AsyncBufReadExt, AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader};
+use mtaio::batch::BatchWriter;
 use mtaio::cache::{DistributedCache, Eviction, Invalidate, LayeredCache, MemoryNode, TtlCache};
 use mtaio::error::FlattenErr;
 use mtaio::limit::{AdaptiveRateLimiter, Rate};
 use mtaio::monitor::{Alert, Monitor, Registry, Rule, Signal};
 use mtaio::pipeline::pipeline;
 use mtaio::policy::Retry;
-use mtaio::queue::{BatchWriter, Overflow};
+use mtaio::queue::Overflow;
 use mtaio::time::{Step, cascade, timeout};
 use mtaio::{Accept, DynRuntime, EventEmitter, Network, ResourceScope, RuntimeExt, TaskExecutor};
 use tracing_subscriber::filter::LevelFilter;

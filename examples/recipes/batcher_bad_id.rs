@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use mtaio::Runtime;
-use mtaio::policy::Batcher;
+use mtaio::batch::Batcher;
 
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 enum DbError {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mtaio::policy::Batcher;
+use mtaio::batch::Batcher;
 use mtaio::{Runtime, TaskExecutor};
 
 fn infer(texts: Vec<String>) -> Vec<anyhow::Result<usize>> {

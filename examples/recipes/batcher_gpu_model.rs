@@ -6,9 +6,9 @@
 
 use std::time::Duration;
 
+use mtaio::batch::Batcher;
 use mtaio::error::FlattenErr;
 use mtaio::pipeline::pipeline;
-use mtaio::policy::Batcher;
 
 async fn embed(texts: Vec<String>) -> Vec<anyhow::Result<usize>> {
     texts.iter().map(|text| Ok(text.len())).collect() // Your model.

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use mtaio::keyed::Debouncer;
+use mtaio::batch::Debouncer;
 use mtaio::time::timeout;
 use mtaio_tokio::Tokio;
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use mtaio::RuntimeExt;
-use mtaio::keyed::Debouncer;
+use mtaio::batch::Debouncer;
 use mtaio::time::timeout;
 use mtaio_tokio::Tokio;
 

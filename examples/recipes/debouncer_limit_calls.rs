@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
+use mtaio::batch::Debouncer;
 use mtaio::error::FlattenErr;
-use mtaio::keyed::Debouncer;
 use mtaio::policy::Policy;
 use mtaio_tokio::Tokio;
 

@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use mtaio::queue::BatchWriter;
+use mtaio::batch::BatchWriter;
 use mtaio_tokio::Tokio;
 
 async fn upload(_events: Vec<String>) -> anyhow::Result<()> {

@@ -7,8 +7,8 @@
 use std::time::Duration;
 
 use mtaio::RetryAfter;
+use mtaio::batch::BatchWriter;
 use mtaio::error::find_cause;
-use mtaio::queue::BatchWriter;
 use mtaio_http::client::retry_after;
 use mtaio_tokio::Tokio;
 

@@ -9,7 +9,7 @@
 use std::io::{self, Write};
 use std::time::Duration;
 
-use mtaio::queue::BatchWriter;
+use mtaio::batch::BatchWriter;
 use mtaio_tokio::Tokio;
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::fmt;

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use mtaio::queue::BatchWriter;
+use mtaio::batch::BatchWriter;
 
 /// After an error, read from the last committed offset.
 async fn store(rows: &BatchWriter<String>, records: &[String], end: u64) -> anyhow::Result<()> {

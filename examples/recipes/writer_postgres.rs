@@ -10,7 +10,7 @@
 
 use std::time::Duration;
 
-use mtaio::queue::{BatchWriter, WriteError};
+use mtaio::batch::{BatchWriter, WriteError};
 use mtaio_tokio::Tokio;
 use sqlx::PgPool;
 use sqlx::postgres::PgDatabaseError;

@@ -20,21 +20,19 @@
 //!
 //! For a rate limit per key, a [`KeyedRateLimiter`](crate::limit::KeyedRateLimiter) takes less memory.
 //!
-//! [`Debouncer`] saves each key's newest value once that value has stopped changing, as an autosave
-//! does.
+//! To save each key's newest value once that value has stopped changing, as an autosave does, use a
+//! [`Debouncer`](crate::batch::Debouncer).
 //!
 //! Components are local to the process: each instance of a service has its own circuit breaker for a host.
 //!
 //! [runtime handle]: ../../mtaio/guide/runtimes/index.html
 
 mod builder;
-mod debouncer;
 mod in_use;
 mod order;
 mod per_key;
 
 pub use self::builder::PerKeyBuilder;
-pub use self::debouncer::{Debouncer, DebouncerBuilder, DebouncerError, DebouncerStats};
 pub use self::in_use::InUse;
 pub use self::order::Notice;
 pub use self::per_key::{KeyPart, PerKey};

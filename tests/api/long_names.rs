@@ -5,10 +5,11 @@ use std::future::pending;
 use std::io;
 
 use futures_util::stream;
+use mtaio::batch::BatchWriter;
 use mtaio::event::Topics;
 use mtaio::monitor::Profiler;
 use mtaio::pipeline::pipeline;
-use mtaio::queue::{BatchWriter, Overflow};
+use mtaio::queue::Overflow;
 use mtaio::settings::{HumanDuration, ServiceSettings, SettingsFile, SettingsFileError};
 use mtaio::supervisor::Supervisor;
 use mtaio::time::timeout;

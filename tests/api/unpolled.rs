@@ -7,17 +7,17 @@ use std::io;
 use std::sync::Arc;
 
 use futures::{FutureExt, StreamExt as _, TryStreamExt, stream};
+use mtaio::batch::{BatchWriter, Batcher, Debouncer};
 use mtaio::cache::{DistributedCache, FaultNode, LayeredCache, MemoryNode, NodeFaults, TtlCache};
 use mtaio::event::{Event, EventEmitter, Topics};
-use mtaio::keyed::Debouncer;
 use mtaio::limit::{
     Adaptation, AdaptiveConcurrency, AdaptiveRateLimiter, ConcurrencyLimiter, KeyedRateLimiter,
     Limiter, Rate, RateLimiter, ResourceLimiter, Window, WindowLimiter, acquire_all,
 };
 use mtaio::observable::Observable;
 use mtaio::pipeline::{Parallel, pipeline};
-use mtaio::policy::{Batcher, CircuitBreaker, Endpoints, Policy, Retry};
-use mtaio::queue::{BatchWriter, Latch, Overflow, Queue};
+use mtaio::policy::{CircuitBreaker, Endpoints, Policy, Retry};
+use mtaio::queue::{Latch, Overflow, Queue};
 use mtaio::supervisor::Supervisor;
 use mtaio::time::timeout;
 use mtaio::{CancellationToken, ResourceScope, Runtime, RuntimeExt, StreamExt, TaskExecutor};

@@ -27,7 +27,7 @@ const CORE: Order = &[
     &["scope"],
     &["queue"],
     &["event", "observable", "stream", "limit", "keyed"],
-    &["executor"],
+    &["executor", "batch"],
     &["policy", "supervisor"],
     &["cache"],
     &["pipeline", "settings"],
@@ -39,7 +39,7 @@ const CORE: Order = &[
 /// The modules inside `src/policy`.
 const POLICY: Order = &[
     &["attempt", "error", "handle", "order", "progress"],
-    &["listener", "cost", "fallback", "batcher"],
+    &["listener", "cost", "fallback"],
     &["holds"],
     &["context"],
     &["retry"],

@@ -14,10 +14,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use futures::{StreamExt as _, stream};
+use mtaio::batch::{BatchWriter, Batcher, Debouncer};
 use mtaio::cache::{DistributedCache, LayeredCache, MemoryNode, NodeWrite, TtlCache, cached};
 use mtaio::event::{AnyEvent, Event, EventEmitter, Topics};
 use mtaio::executor::Drain;
-use mtaio::keyed::Debouncer;
 use mtaio::limit::{
     AdaptiveRateLimiter, ConcurrencyLimiter, KeyedRateLimiter, Limiter, LimiterExt, Rate,
     RateLimiter, acquire_all,
@@ -25,8 +25,8 @@ use mtaio::limit::{
 use mtaio::monitor::Monitor;
 use mtaio::observable::{Observable, ObservableMap};
 use mtaio::pipeline::pipeline;
-use mtaio::policy::{Attempt, Batcher, Endpoints, Fallback, Hedge, Policy, Retry};
-use mtaio::queue::{BatchWriter, Latch, LifoQueue, Overflow, PriorityQueue, Queue};
+use mtaio::policy::{Attempt, Endpoints, Fallback, Hedge, Policy, Retry};
+use mtaio::queue::{Latch, LifoQueue, Overflow, PriorityQueue, Queue};
 use mtaio::supervisor::Supervisor;
 use mtaio::time::{Deadline, TimeoutGroup, interval, sleep, sleep_until, timeout, until_deadline};
 use mtaio::{CancellationToken, ResourceScope, Runtime, RuntimeExt, StreamExt, TaskExecutor};

@@ -5,11 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use mtaio::batch::{Batcher, Debouncer};
 use mtaio::cache::{DistributedCache, LayeredCache, MemoryNode, TtlCache};
 use mtaio::event::Topics;
-use mtaio::keyed::Debouncer;
 use mtaio::monitor::{Monitor, Registry, Rule, Signal, Stats};
-use mtaio::policy::Batcher;
 use mtaio::queue::{Overflow, Queue, QueueStats};
 use mtaio::supervisor::Supervisor;
 use mtaio::{CancellationToken, Runtime, RuntimeExt};

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use futures::stream;
+use mtaio::batch::Batcher;
 use mtaio::cache::TtlCache;
 use mtaio::event::{Event, EventEmitter, Topics};
 use mtaio::executor::TaskExecutor;
@@ -13,9 +14,7 @@ use mtaio::limit::{
 use mtaio::monitor::{PolicyCounts, Registry, RunTotals, Stats};
 use mtaio::observable::Observable;
 use mtaio::pipeline::{RunEnd, pipeline};
-use mtaio::policy::{
-    Attempt, Batcher, CircuitBreaker, GaveUp, Listener, PolicyEvent, Retry, RetryBudget,
-};
+use mtaio::policy::{Attempt, CircuitBreaker, GaveUp, Listener, PolicyEvent, Retry, RetryBudget};
 use mtaio::queue::{LifoQueue, PriorityQueue, Queue};
 use mtaio::stream::{BroadcastStats, MapStats};
 use mtaio::time::Timeouts;

@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::StreamExt;
+use mtaio::batch::BatcherStats;
 use mtaio::executor::TaskExecutor;
 use mtaio::monitor::{Counter, Gauge, Monitor, Page, Registry};
-use mtaio::policy::BatcherStats;
 use mtaio::queue::{Overflow, Queue};
 use mtaio::supervisor::Supervisor;
 use mtaio::{CancellationToken, EventEmitter, RuntimeExt};

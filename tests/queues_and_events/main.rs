@@ -1,5 +1,6 @@
-//! Queues, event emitters and observables.
+//! Queues, batching, event emitters and observables.
 
+mod batch;
 mod call_order;
 mod event;
 mod observable;

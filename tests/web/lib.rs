@@ -10,9 +10,9 @@ use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
+use mtaio::batch::{BatchWriter, FlushError};
 use mtaio::cache::{DistributedCache, FaultNode, Link, MemoryNode, NodeFaults};
 use mtaio::policy::{Policy, Retry};
-use mtaio::queue::{BatchWriter, FlushError};
 use mtaio::time::{Backoff, timeout};
 use mtaio::{ConfigError, TtlCache};
 use mtaio_runtime::conformance::{Capability, Suite};

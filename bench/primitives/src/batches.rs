@@ -13,7 +13,7 @@ use dataloader::BatchFn;
 use dataloader::non_cached::Loader;
 use futures_util::{Stream, StreamExt as _, stream};
 use mtaio::StreamExt as _;
-use mtaio::policy::Batcher;
+use mtaio::batch::Batcher;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::catalog::Catalog;

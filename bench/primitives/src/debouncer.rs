@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 use std::hint::black_box;
 
-use mtaio::keyed::Debouncer;
+use mtaio::batch::Debouncer;
 
 use crate::catalog::Catalog;
 use crate::delay_queue::{ByHand, QUIET};

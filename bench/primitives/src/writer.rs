@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::hint::black_box;
 use std::time::Duration;
 
-use mtaio::queue::BatchWriter;
+use mtaio::batch::BatchWriter;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::catalog::Catalog;

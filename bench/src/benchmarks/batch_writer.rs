@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use mtaio::queue::BatchWriter;
+use mtaio::batch::BatchWriter;
 use mtaio_tokio::Tokio;
 use tokio::sync::mpsc;
 use tokio::task::yield_now;

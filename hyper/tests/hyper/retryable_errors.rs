@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
 use http::Version;
+use mtaio::batch::BatcherError;
 use mtaio::cache::{
     CodecError, DistributedCache, DistributedError, EnvelopeError, LayeredError, LoadError,
     NodeError,
@@ -21,7 +22,7 @@ use mtaio::limit::{AcquireError, TryAcquireError, WeightError};
 use mtaio::monitor::Unsupported;
 use mtaio::observable::Conflict;
 use mtaio::pipeline::{PipelineError, ServeError};
-use mtaio::policy::{BatcherError, BreakerError, CircuitBreaker, Policy, PolicyError, Retry};
+use mtaio::policy::{BreakerError, CircuitBreaker, Policy, PolicyError, Retry};
 use mtaio::queue::{Closed, PutError, TaskDoneError, TryGetError};
 use mtaio::scope::{ResourceScope, ScopeError};
 use mtaio::stream::StreamExt as _;

@@ -5,11 +5,11 @@ use futures_util::FutureExt;
 use mtaio_runtime::{DynRuntime, Runtime};
 
 use super::Batcher;
+use super::error::BatcherError;
 use super::shared::{Call, Settings, Shared};
 use crate::callback::Callback;
 use crate::config::{ConfigError, check, check_period};
 use crate::macros::debug_shows;
-use crate::policy::error::BatcherError;
 
 /// Builds a [`Batcher`].
 #[must_use = "a builder does nothing until it is built"]
@@ -65,7 +65,7 @@ impl<In, Out, E> BatcherBuilder<In, Out, E> {
     /// # Examples
     ///
     /// ```
-    /// use mtaio::policy::Batcher;
+    /// use mtaio::batch::Batcher;
     ///
     /// # mtaio_sim::Sim::run(0, |rt| async move {
     /// let join = async |lines: Vec<&str>| vec![Ok::<_, String>(lines.join("+")); lines.len()];
@@ -116,7 +116,7 @@ impl<In, Out, E> BatcherBuilder<In, Out, E> {
     }
 
     /// Cancels a call of the batch function after `limit`, which frees its slot for the next batch.
-    /// All callers of that batch get [`Elapsed`](crate::policy::BatcherError::Elapsed). Default: no
+    /// All callers of that batch get [`Elapsed`](crate::batch::BatcherError::Elapsed). Default: no
     /// limit, unless you set a [`concurrency`](Self::concurrency), which requires one.
     ///
     /// The time starts when the function is called, so a batch's wait for more callers or for a
@@ -127,7 +127,7 @@ impl<In, Out, E> BatcherBuilder<In, Out, E> {
     ///
     /// ```
     /// use std::time::Duration;
-    /// use mtaio::policy::{Batcher, BatcherError};
+    /// use mtaio::batch::{Batcher, BatcherError};
     ///
     /// # mtaio_sim::Sim::run(0, |rt| async move {
     /// let hang = async |_: Vec<u32>| std::future::pending::<Vec<Result<(), String>>>().await;

@@ -9,12 +9,12 @@ use mtaio_runtime::{DynRuntime, Runtime};
 
 use super::Batcher;
 use super::builder::BatcherBuilder;
+use super::error::BatcherError;
 use super::shared::Results;
 use crate::callback::Callback;
 use crate::error::Error;
 use crate::error::flatten::not_loaded;
 use crate::error::flatten::sealed::AsCause;
-use crate::policy::error::BatcherError;
 use crate::sync::KeyedState;
 
 impl<K, V> Batcher<K, Option<V>, Error>
@@ -27,7 +27,7 @@ where
     /// `load` gets a batch's keys without duplicates, and returns key-value pairs in any order. Each
     /// caller gets a clone of its key's value, or `None` if there is none. Pairs with other keys are
     /// ignored. If a key has several pairs, its callers get
-    /// [`Mismatched`](crate::policy::BatcherError::Mismatched), so collect the rows of a
+    /// [`Mismatched`](crate::batch::BatcherError::Mismatched), so collect the rows of a
     /// one-to-many query into a `Vec` per key.
     ///
     /// `load` can fail with a standard error, or one from anyhow, eyre or a box. All callers of the
@@ -42,7 +42,7 @@ where
     /// # Examples
     ///
     /// ```
-    /// use mtaio::policy::Batcher;
+    /// use mtaio::batch::Batcher;
     ///
     /// async fn query(ids: Vec<u32>) -> anyhow::Result<Vec<(u32, &'static str)>> {
     ///     assert_eq!(ids, [1, 2]);

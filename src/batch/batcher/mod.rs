@@ -3,6 +3,7 @@
 mod builder;
 #[cfg(feature = "scope")]
 mod close;
+mod error;
 mod keyed;
 mod shared;
 mod state;
@@ -18,9 +19,9 @@ use futures_util::future::BoxFuture;
 use mtaio_runtime::Coop;
 
 pub use self::builder::BatcherBuilder;
+pub use self::error::BatcherError;
 use self::shared::Shared;
 pub use self::stats::BatcherStats;
-use super::error::BatcherError;
 use crate::macros::{clone_fields, debug_shows};
 
 /// Combines individual calls into one call to a batch function, such as a single query for many
@@ -39,14 +40,14 @@ use crate::macros::{clone_fields, debug_shows};
 /// input, unless the batch has already been sent, and doesn't affect other calls. A batch without
 /// callers is not sent.
 ///
-/// Clones share the batches. To retry or limit batch calls, run a [`Policy`](super::Policy) inside
+/// Clones share the batches. To retry or limit batch calls, run a [`Policy`](crate::policy::Policy) inside
 /// the function. To finish the batches before the process exits, await
 /// [`shutdown`](Self::shutdown), or [add](crate::ResourceScope::add) a clone to a scope.
 ///
 /// # Examples
 ///
 /// ```
-/// use mtaio::policy::Batcher;
+/// use mtaio::batch::Batcher;
 ///
 /// # mtaio_sim::Sim::run(0, |rt| async move {
 /// let double = async |numbers: Vec<u32>| numbers.iter().map(|n| Ok::<_, String>(n * 2)).collect::<Vec<_>>();
@@ -72,7 +73,7 @@ where
     /// # Examples
     ///
     /// ```
-    /// use mtaio::policy::{Batcher, BatcherError};
+    /// use mtaio::batch::{Batcher, BatcherError};
     ///
     /// # async fn send_emails(to: Vec<&str>) -> Vec<Result<(), String>> {
     /// #     let send = |to: &str| if to.contains('@') { Ok(()) } else { Err("no domain".into()) };
@@ -138,7 +139,7 @@ impl<In, Out, E> Batcher<In, Out, E> {
     /// # Examples
     ///
     /// ```
-    /// use mtaio::policy::{Batcher, BatcherError};
+    /// use mtaio::batch::{Batcher, BatcherError};
     ///
     /// # mtaio_sim::Sim::run(0, |rt| async move {
     /// let write = async |entries: Vec<&str>| vec![Ok::<(), String>(()); entries.len()];

@@ -12,11 +12,11 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, select};
 use mtaio_runtime::{DynRuntime, Panic, Runtime, RuntimeExt, TaskName};
 
+use super::error::BatcherError;
 use super::state::{Batch, Caller, Phase, State};
 use super::stats::BatcherStats;
 use crate::contain::{Contained, contain, discard};
 use crate::log;
-use crate::policy::error::BatcherError;
 use crate::queue::Latch;
 use crate::sync::{Wakes, lock, update};
 use crate::time::timeout;

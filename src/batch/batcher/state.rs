@@ -2,8 +2,8 @@
 
 use std::task::Waker;
 
+use super::error::BatcherError;
 use super::stats::BatcherStats;
-use crate::policy::error::BatcherError;
 use crate::sync::{Numbered, Wakes};
 
 pub(super) struct State<In, Out, E> {

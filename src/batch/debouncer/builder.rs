@@ -88,7 +88,7 @@ impl<K, V> DebouncerBuilder<K, V> {
     ///
     /// ```
     /// use std::time::Duration;
-    /// use mtaio::keyed::Debouncer;
+    /// use mtaio::batch::Debouncer;
     ///
     /// # mtaio_sim::Sim::run(0, |rt| async move {
     /// let index = async |(_id, _title): (u64, &str)| anyhow::Ok(());
@@ -128,7 +128,7 @@ impl<K, V> DebouncerBuilder<K, V> {
     ///
     /// ```
     /// use std::time::Duration;
-    /// use mtaio::keyed::Debouncer;
+    /// use mtaio::batch::Debouncer;
     /// use mtaio::{GiveUp, with_causes};
     ///
     /// # mtaio_sim::Sim::run(0, |rt| async move {

@@ -35,8 +35,9 @@ pub use self::error::DebouncerError;
 use self::shared::{Flush, Shared};
 use self::state::State;
 pub use self::stats::DebouncerStats;
-use super::in_use::InUse;
 use crate::contain::discard;
+#[cfg(feature = "keyed")]
+use crate::keyed::InUse;
 use crate::log;
 use crate::macros::{clone_fields, debug_shows};
 use crate::sync::{count_handle, lock};
@@ -70,7 +71,7 @@ use crate::time::{start_time, timeout};
 ///
 /// ```
 /// use std::time::Duration;
-/// use mtaio::keyed::Debouncer;
+/// use mtaio::batch::Debouncer;
 ///
 /// async fn save((document, text): (u64, &str)) -> anyhow::Result<()> {
 ///     assert_eq!((document, text), (7, "Hello"));
@@ -108,8 +109,8 @@ where
     ///
     /// ```
     /// use std::time::Duration;
+    /// use mtaio::batch::Debouncer;
     /// use mtaio::RuntimeExt;
-    /// use mtaio::keyed::Debouncer;
     ///
     /// # async fn save_with_timeout(_: (u64, &str)) -> anyhow::Result<()> { Ok(()) }
     /// # mtaio_sim::Sim::run(0, |rt| async move {
@@ -181,7 +182,7 @@ where
     ///
     /// ```
     /// use std::time::Duration;
-    /// use mtaio::keyed::Debouncer;
+    /// use mtaio::batch::Debouncer;
     ///
     /// # async fn save(_: (u64, &str)) -> anyhow::Result<()> { Ok(()) }
     /// # async fn delete(_: u64) -> anyhow::Result<()> { Ok(()) }
@@ -243,7 +244,7 @@ where
     ///
     /// ```
     /// use std::time::Duration;
-    /// use mtaio::keyed::Debouncer;
+    /// use mtaio::batch::Debouncer;
     ///
     /// # mtaio_sim::Sim::run(0, |rt| async move {
     /// let index = async |(_id, _title): (u64, &str)| anyhow::Ok(());
@@ -285,7 +286,7 @@ where
     ///
     /// ```
     /// use std::time::Duration;
-    /// use mtaio::keyed::Debouncer;
+    /// use mtaio::batch::Debouncer;
     ///
     /// # mtaio_sim::Sim::run(0, |rt| async move {
     /// let save = async |_: (u64, &str)| anyhow::Ok(());
@@ -336,7 +337,7 @@ where
     ///
     /// ```
     /// use std::time::Duration;
-    /// use mtaio::keyed::Debouncer;
+    /// use mtaio::batch::Debouncer;
     ///
     /// # mtaio_sim::Sim::run(0, |rt| async move {
     /// let save = async |_: (u64, &str)| Err("the store is down");
@@ -373,6 +374,7 @@ impl<K, V> Debouncer<K, V> {
     }
 }
 
+#[cfg(feature = "keyed")]
 impl<K, V> InUse for Debouncer<K, V> {
     fn is_in_use(&self) -> bool {
         count_handle(&self.0);

@@ -22,7 +22,7 @@ use crate::time::Backoff;
 ///
 /// ```
 /// use std::time::Duration;
-/// use mtaio::queue::BatchWriter;
+/// use mtaio::batch::BatchWriter;
 /// use mtaio::with_causes;
 ///
 /// # async fn upload(_: Vec<String>) -> std::io::Result<()> { Ok(()) }

@@ -39,8 +39,10 @@ use self::flush::Flush;
 use self::put::Put;
 use self::shared::{Handle, Shared};
 pub use self::stats::BatchWriterStats;
-use super::PutError;
+#[cfg(feature = "keyed")]
+use crate::keyed::InUse;
 use crate::macros::{clone_fields, debug_shows};
+use crate::queue::PutError;
 use crate::sync::lock;
 
 /// Buffers items, and writes them in batches in the background. Use it for analytics events, audit
@@ -49,7 +51,7 @@ use crate::sync::lock;
 /// A batch is written once it is full, or once its first item has waited for
 /// [`max_delay`](BatchWriterBuilder::max_delay). Clones share the buffer. To wait until an item is
 /// stored, use [`write`](Self::write). If each caller needs a value, use a
-/// [`Batcher`](crate::policy::Batcher) instead.
+/// [`Batcher`](crate::batch::Batcher) instead.
 ///
 /// See [Background writes: Recipes] for HTTP APIs, PostgreSQL and `tracing`.
 ///
@@ -57,7 +59,7 @@ use crate::sync::lock;
 ///
 /// ```
 /// use std::time::Duration;
-/// use mtaio::queue::BatchWriter;
+/// use mtaio::batch::BatchWriter;
 ///
 /// #[derive(Debug, thiserror::Error)]
 /// #[error("the server responded with {0}")]
@@ -168,7 +170,8 @@ impl<T> BatchWriter<T> {
     ///
     /// ```
     /// use std::time::Duration;
-    /// use mtaio::queue::{BatchWriter, PutError};
+    /// use mtaio::batch::BatchWriter;
+    /// use mtaio::queue::PutError;
     ///
     /// # async fn upload(_: Vec<&str>) -> std::io::Result<()> { Ok(()) }
     /// # fn is_invalid(_: &std::io::Error) -> bool { false }
@@ -237,7 +240,7 @@ impl<T> BatchWriter<T> {
     ///
     /// ```
     /// use std::time::Duration;
-    /// use mtaio::queue::BatchWriter;
+    /// use mtaio::batch::BatchWriter;
     ///
     /// # async fn insert(rows: Vec<i64>) -> std::io::Result<()> {
     /// #     if rows.contains(&-1) { Err(std::io::ErrorKind::InvalidData.into()) } else { Ok(()) }
@@ -321,7 +324,7 @@ impl<T> BatchWriter<T> {
     ///
     /// ```
     /// use std::time::Duration;
-    /// use mtaio::queue::BatchWriter;
+    /// use mtaio::batch::BatchWriter;
     ///
     /// # async fn upload(_: Vec<&str>) -> std::io::Result<()> {
     /// #     Err(std::io::Error::other("down"))
@@ -353,9 +356,15 @@ impl<T> BatchWriter<T> {
         lock(&shared.state).stats(now)
     }
 
-    /// Also counts this clone, and reports any lost puts, for the `PerKey` that asks.
-    #[cfg(feature = "keyed")]
-    pub(crate) fn has_pending_items(&self) -> bool {
+    fn shared(&self) -> &Shared<T> {
+        &self.0.0
+    }
+}
+
+#[cfg(feature = "keyed")]
+impl<T> InUse for BatchWriter<T> {
+    // Also counts this clone, and reports any lost puts, for the `PerKey` that asks.
+    fn is_in_use(&self) -> bool {
         crate::sync::count_handle(&self.0);
         let state = lock(&self.shared().state);
         if state.has_losses_to_report() {
@@ -364,8 +373,8 @@ impl<T> BatchWriter<T> {
         state.room.pending() > 0
     }
 
-    fn shared(&self) -> &Shared<T> {
-        &self.0.0
+    fn is_shareable(&self) -> bool {
+        true
     }
 }
 

@@ -1,4 +1,4 @@
-//! What a server reports about evicting keys, which leases and idempotency records depend on.
+//! The reports of a server about evicting keys. Leases and idempotency records depend on them.
 
 /// Whether a server deletes keys early when its memory is full, from the lowest risk to the highest.
 #[doc(hidden)]

@@ -3,7 +3,7 @@
 use super::collection::Collection;
 use super::section::Section;
 use super::stats::Stats;
-use crate::keyed::DebouncerStats;
+use crate::batch::DebouncerStats;
 use crate::monitor::alerts::alert::Severity;
 use crate::monitor::problems::problem::Problem;
 

@@ -11,10 +11,10 @@ use mtaio::limit::{
     Window, WindowLimiter,
 };
 use mtaio::monitor::{Collection, MonitorStats, ProfilerStats, Registry, RunTotals, Stats};
-use mtaio::policy::{BatcherStats, Endpoints, Policy, RetryBudget, UnlessPermanent};
+use mtaio::policy::{Endpoints, Policy, RetryBudget, UnlessPermanent};
 use mtaio::stream::{BroadcastStats, MapStats, Progress};
 use mtaio::supervisor::Supervisor;
-use mtaio::{CancellationToken, event, executor, keyed, observable, pipeline, queue, time};
+use mtaio::{CancellationToken, batch, event, executor, observable, pipeline, queue, time};
 use mtaio_sim::Sim;
 use mtaio_telemetry::OpenTelemetryBridge;
 use opentelemetry::metrics::MeterProvider;
@@ -140,12 +140,12 @@ fn metrics_of_new_components(rt: &Sim) -> BTreeSet<String> {
     watch(&registry, Supervisor::new(rt, &CancellationToken::new()).stats());
     watch(&registry, RunTotals::new());
     watch(&registry, None::<Progress>); // As in the guide, until the first report.
-    watch(&registry, (BatcherStats::default(), FaultNodeStats::default()));
+    watch(&registry, (batch::BatcherStats::default(), FaultNodeStats::default()));
     watch(&registry, (event::EmitterStats::default(), event::BufferedStats::default()));
     watch(&registry, (event::TopicsStats::default(), event::SubscriberStats::default()));
     watch(&registry, (executor::ExecutorStats::default(), queue::QueueStats::default()));
-    watch(&registry, (keyed::DebouncerStats::default(), pipeline::BrokerStats::default()));
-    watch(&registry, queue::BatchWriterStats::default());
+    watch(&registry, (batch::DebouncerStats::default(), pipeline::BrokerStats::default()));
+    watch(&registry, batch::BatchWriterStats::default());
     watch(&registry, (observable::ObservableStats::default(), time::TimeoutsStats::default()));
     watch(&registry, (MapStats::default(), BroadcastStats::default()));
     watch(&registry, (MonitorStats::default(), ProfilerStats::default()));

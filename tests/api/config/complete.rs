@@ -79,7 +79,7 @@ const OTHERS: &[(&str, &str)] = &[
     // Another setting that conflicts with this one.
     ("limit::AdaptiveRateLimiter::between", "initial"),
     ("limit::RateLimiter::set_rate", "burst"),
-    ("policy::BatcherBuilder::concurrency", "timeout"),
+    ("batch::BatcherBuilder::concurrency", "timeout"),
     // One item of a list, or their number.
     ("policy::EndpointsBuilder::build", "endpoints"),
     ("cache::Rendezvous::new", "node"),

@@ -1,8 +1,9 @@
 use std::time::Duration;
 
 use futures::stream;
+use mtaio::batch::Debouncer;
 use mtaio::executor::{CancellationToken, TaskExecutor};
-use mtaio::keyed::{Debouncer, PerKey};
+use mtaio::keyed::PerKey;
 use mtaio::pipeline::{Batch, Parallel, pipeline};
 use mtaio::scope::ResourceScope;
 use mtaio::settings::{
@@ -55,20 +56,20 @@ pub(crate) fn refuse(rt: &Sim, table: &mut Table) {
 fn debouncers(rt: &Sim, table: &mut Table) {
     let save = async |_: (u32, u32)| Ok::<_, String>(());
     let builder = || Debouncer::builder(rt, Duration::from_secs(1), None);
-    table.period("keyed::Debouncer::builder", "quiet", |d| {
+    table.period("batch::Debouncer::builder", "quiet", |d| {
         Debouncer::builder(rt, d, None).build(save)
     });
-    table.period("keyed::Debouncer::builder", "max_delay", |d| {
+    table.period("batch::Debouncer::builder", "max_delay", |d| {
         Debouncer::builder(rt, Duration::from_secs(1), d).build(save)
     });
     let too_short = [Duration::from_millis(999)];
-    table.each("keyed::Debouncer::builder", "max_delay", too_short, "at least `quiet`", |d| {
+    table.each("batch::Debouncer::builder", "max_delay", too_short, "at least `quiet`", |d| {
         Debouncer::builder(rt, Duration::from_secs(1), d).build(save)
     });
-    for of in ["keyed::DebouncerBuilder::max_keys", "keyed::DebouncerBuilder::build"] {
+    for of in ["batch::DebouncerBuilder::max_keys", "batch::DebouncerBuilder::build"] {
         table.each(of, "max_keys", [0_usize], SOME, |n| builder().max_keys(n).build(save));
     }
-    table.each("keyed::DebouncerBuilder::concurrency", "concurrency", [0_usize], SOME, |n| {
+    table.each("batch::DebouncerBuilder::concurrency", "concurrency", [0_usize], SOME, |n| {
         builder().concurrency(n).build(save)
     });
 }

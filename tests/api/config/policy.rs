@@ -1,9 +1,10 @@
 use std::time::Duration;
 
+use mtaio::batch::Batcher;
 use mtaio::limit::ConcurrencyLimiter;
 use mtaio::policy::{
-    Always, Batcher, BreakerSettings, BudgetSettings, CircuitBreaker, Hedge, Limit, Policy,
-    PolicySettings, Retry, RetryBudget, RetryBuilder, RetrySettings,
+    Always, BreakerSettings, BudgetSettings, CircuitBreaker, Hedge, Limit, Policy, PolicySettings,
+    Retry, RetryBudget, RetryBuilder, RetrySettings,
 };
 use mtaio::time::Jitter;
 use mtaio_sim::Sim;
@@ -135,20 +136,20 @@ fn others(rt: &Sim, table: &mut Table) {
             inputs.into_iter().map(Ok).collect::<Vec<_>>()
         })
     };
-    for of in ["policy::BatcherBuilder::build", "policy::BatcherBuilder::max_size"] {
+    for of in ["batch::BatcherBuilder::build", "batch::BatcherBuilder::max_size"] {
         table.each(of, "max_size", [0, 1_000_001, usize::MAX], CALLS, |n| {
             bulk().max_size(n).build()
         });
     }
-    let of = "policy::BatcherBuilder::concurrency";
+    let of = "batch::BatcherBuilder::concurrency";
     table.each(of, "concurrency", [0, 1_000_001, usize::MAX], CALLS, |n| {
         bulk().concurrency(n).build()
     });
     let expected = "one with `concurrency`, so that a hung batch frees its slot";
     table.refused(of, "timeout", "none", expected, bulk().concurrency(1).build());
-    table.period("policy::BatcherBuilder::max_delay", "max_delay", |d| bulk().max_delay(d).build());
-    table.period("policy::BatcherBuilder::timeout", "timeout", |d| bulk().timeout(d).build());
-    table.each("policy::BatcherBuilder::max_weight", "max_weight", [0_usize], SOME, |n| {
+    table.period("batch::BatcherBuilder::max_delay", "max_delay", |d| bulk().max_delay(d).build());
+    table.period("batch::BatcherBuilder::timeout", "timeout", |d| bulk().timeout(d).build());
+    table.each("batch::BatcherBuilder::max_weight", "max_weight", [0_usize], SOME, |n| {
         bulk().max_weight(n, |_| 1).build()
     });
 }

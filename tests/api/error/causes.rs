@@ -4,13 +4,14 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mtaio::batch::BatcherError;
 use mtaio::cache::{DistributedError, LayeredError, LoadError, NodeError};
 use mtaio::error::FlattenErr;
 use mtaio::event::HandlerError;
 use mtaio::executor::GatherError;
 use mtaio::lease::LeaseError;
 use mtaio::pipeline::{PipelineError, ServeError};
-use mtaio::policy::{BatcherError, BreakerError, Policy, PolicyError, Retry};
+use mtaio::policy::{BreakerError, Policy, PolicyError, Retry};
 use mtaio::scope::ScopeError;
 use mtaio::time::CascadeError;
 use mtaio::{Error, GiveUp, ResourceScope, RetryAfter};

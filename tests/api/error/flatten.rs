@@ -6,11 +6,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use mtaio::batch::BatcherError;
 use mtaio::cache::{LayeredError, LoadError};
 use mtaio::error::{FlattenErr, find_cause};
 use mtaio::executor::{GatherError, RunError};
 use mtaio::pipeline::{PipelineError, ServeError, Stage, pipeline};
-use mtaio::policy::{Attempt, BatcherError, BreakerError, Policy, PolicyError, Retry, Verdict};
+use mtaio::policy::{Attempt, BreakerError, Policy, PolicyError, Retry, Verdict};
 use mtaio::time::{CascadeError, Elapsed};
 use mtaio::{ConfigError, Error, GiveUp, RetryAfter, Retryable, Runtime, TaskExecutor, TtlCache};
 use mtaio_sim::Sim;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
+use mtaio::batch::BatcherError;
 use mtaio::cache::{CodecError, DistributedError, LayeredError, LoadError, NodeError};
 use mtaio::error::{FlattenErr, find_cause, is_rejected, is_timed_out};
 use mtaio::event::{HandlerError, PublishError};
@@ -14,7 +15,7 @@ use mtaio::executor::{GatherError, RunError};
 use mtaio::limit::{AcquireError, TryAcquireError, WeightError};
 use mtaio::observable::Conflict;
 use mtaio::pipeline::{PipelineError, ServeError};
-use mtaio::policy::{BatcherError, CircuitBreaker, GaveUp, PolicyError, Retry};
+use mtaio::policy::{CircuitBreaker, GaveUp, PolicyError, Retry};
 use mtaio::queue::{Closed, PutError, TaskDoneError, TryGetError};
 use mtaio::scope::ScopeError;
 use mtaio::time::Elapsed;

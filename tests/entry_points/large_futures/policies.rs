@@ -4,11 +4,10 @@ use std::sync::Arc;
 
 use futures::{StreamExt as _, stream};
 use mtaio::TtlCache;
-use mtaio::keyed::Debouncer;
+use mtaio::batch::{BatchWriter, Batcher, Debouncer};
 use mtaio::limit::{ConcurrencyLimiter, KeyedRateLimiter, Rate, RateLimiter};
 use mtaio::policy::{Always, PolicyError, PolicySettings, Retry, Verdict};
-use mtaio::policy::{Batcher, CircuitBreaker, Cost, Endpoints, Fallback, Hedge, Policy};
-use mtaio::queue::BatchWriter;
+use mtaio::policy::{CircuitBreaker, Cost, Endpoints, Fallback, Hedge, Policy};
 use mtaio_test::on_a_small_stack;
 use mtaio_test::stack::{Tokio, large, runs};
 

@@ -1,4 +1,3 @@
 //! The components that keep state per key.
 
-mod debouncer;
 mod per_key;

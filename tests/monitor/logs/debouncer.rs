@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use mtaio::keyed::Debouncer;
+use mtaio::batch::Debouncer;
 use mtaio::monitor::{Page, Registry};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;

@@ -6,8 +6,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::join;
+use mtaio::batch::Debouncer;
 use mtaio::cache::{DistributedCache, LayeredCache, MemoryNode, TtlCache};
-use mtaio::keyed::{Debouncer, PerKey};
+use mtaio::keyed::PerKey;
 use mtaio::limit::{ConcurrencyLimiter, Rate, RateLimiter};
 use mtaio::monitor::{Collection, Registry};
 use mtaio::policy::{Always, CircuitBreaker, Endpoints, Hedge, Policy, PolicySettings, Retry};

@@ -2,8 +2,7 @@
 
 use std::env;
 
-use mtaio::keyed::Debouncer;
-use mtaio::queue::BatchWriter;
+use mtaio::batch::{BatchWriter, Debouncer};
 use mtaio_test::log::{Recorder, set_subscriber};
 use mtaio_test::process::this_binary;
 use mtaio_test::{Host, LONG, TokioPaused};

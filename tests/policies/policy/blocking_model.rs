@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
 use futures::FutureExt;
+use mtaio::batch::Batcher;
 use mtaio::error::{FlattenErr, is_timed_out};
-use mtaio::policy::Batcher;
 use mtaio::{Runtime, TaskExecutor};
 use mtaio_test::{Gate, ms};
 use mtaio_tokio::Tokio;

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use mtaio::batch::Batcher;
 use mtaio::limit::{Adaptation, AdaptiveConcurrency, ConcurrencyLimiter, Rate, RateLimiter};
-use mtaio::policy::{Always, Batcher, Builder, CircuitBreaker, Hedge, Limit, Policy, Retry};
+use mtaio::policy::{Always, Builder, CircuitBreaker, Hedge, Limit, Policy, Retry};
 use mtaio_sim::Sim;
 use mtaio_test::ms;
 

@@ -1,4 +1,4 @@
-//! Policies and their stages, retries, circuit breakers, endpoints and batchers.
+//! Policies and their stages, retries, circuit breakers and endpoints.
 
 #![allow(
     clippy::expect_used,
@@ -9,7 +9,6 @@
 )]
 
 mod allocations;
-mod batcher;
 mod beside_settings;
 mod blocking_model;
 mod breaker;

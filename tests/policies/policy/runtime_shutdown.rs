@@ -2,7 +2,8 @@
 //! wait for a timer return an error immediately, if they can return one.
 
 use futures::{FutureExt as _, StreamExt as _, stream};
-use mtaio::policy::{Batcher, BatcherError, GaveUp, Policy, PolicyError, Retry};
+use mtaio::batch::{Batcher, BatcherError};
+use mtaio::policy::{GaveUp, Policy, PolicyError, Retry};
 use mtaio::stream::retry_stream;
 use mtaio::time::{Backoff, timeout};
 use mtaio_runtime::{Ambient, Instant};

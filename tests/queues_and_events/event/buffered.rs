@@ -5,9 +5,10 @@ use std::future::pending;
 use std::sync::{Arc, Mutex};
 
 use futures::future::join_all;
+use mtaio::batch::BatchWriter;
 use mtaio::event::{BufferedSubscription, EventEmitter, Flow};
 use mtaio::monitor::Registry;
-use mtaio::queue::{BatchWriter, Overflow, Queue};
+use mtaio::queue::{Overflow, Queue};
 use mtaio::time::Deadline;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_test::{

@@ -9,7 +9,6 @@
 
 mod against_model;
 mod allocations;
-mod batch_writer;
 mod callbacks;
 mod cancel;
 mod close;

@@ -5,8 +5,8 @@ use std::future::pending;
 use std::sync::mpsc;
 
 use futures::stream;
+use mtaio::batch::Batcher;
 use mtaio::pipeline::{Batch, Parallel, pipeline};
-use mtaio::policy::Batcher;
 use mtaio::supervisor::Supervisor;
 use mtaio::{CancellationToken, ResourceScope, Runtime, RuntimeExt};
 use mtaio_sim::Sim;

@@ -7,9 +7,8 @@ use anyhow::Result;
 use futures::TryFutureExt;
 use futures::future::{BoxFuture, ready};
 use mtaio::TtlCache;
+use mtaio::batch::{Batcher, Debouncer};
 use mtaio::cache::{DistributedCache, FaultNode, LayeredCache, MemoryNode, NodeFaults};
-use mtaio::keyed::Debouncer;
-use mtaio::policy::Batcher;
 
 use super::calls::not_found;
 use super::service::{EVENT_END, EVENT_START, Fault, Service, TICK};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use futures::future::ready;
-use mtaio::queue::{BatchWriter, BatchWriterBuilder};
+use mtaio::batch::{BatchWriter, BatchWriterBuilder};
 
 use super::service::{Fault, Service, TICK};
 

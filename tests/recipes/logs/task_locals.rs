@@ -3,8 +3,8 @@
 use std::future::pending;
 use std::sync::{Arc, Mutex};
 
-use mtaio::keyed::Debouncer;
-use mtaio::policy::{Attempt, Batcher, Hedge, Policy};
+use mtaio::batch::{Batcher, Debouncer};
+use mtaio::policy::{Attempt, Hedge, Policy};
 use mtaio_tokio::StrictTokio;
 use tokio::time::{sleep, timeout};
 

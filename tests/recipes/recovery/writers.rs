@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use anyhow::{Result, anyhow};
-use mtaio::queue::BatchWriter;
+use mtaio::batch::BatchWriter;
 use mtaio::{Instant, RetryAfter, Runtime, RuntimeExt};
 use mtaio_sim::net::{Host, Net};
 use mtaio_sim::{Explore, Sim};

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use futures::StreamExt;
-use mtaio::queue::BatchWriter;
+use mtaio::batch::BatchWriter;
 use tokio::time::sleep;
 
 use crate::support::callers::with_deadline;

@@ -73,7 +73,7 @@ async fn an_outage_at_the_exit_is_reported_within_the_limit() {
         SINK.start_incident(fault);
         let start = Instant::now();
         let error = finish(main()).await.unwrap_err();
-        assert_eq!(error.downcast::<mtaio::queue::FlushError>().unwrap().discarded, 3);
+        assert_eq!(error.downcast::<mtaio::batch::FlushError>().unwrap().discarded, 3);
         assert!(start.elapsed() <= 5 * SECOND, "during {fault:?}");
     }
 }

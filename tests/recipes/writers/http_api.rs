@@ -94,7 +94,7 @@ mod reqwest {
     /// The writer's own warnings have none that the tests have put.
     fn first_number(line: &str) -> Option<u64> {
         let mut words = line.split(|c: char| !c.is_ascii_digit());
-        words.find_map(|word| word.parse().ok()).filter(|_| !line.contains("mtaio::queue"))
+        words.find_map(|word| word.parse().ok()).filter(|_| !line.contains("mtaio::batch"))
     }
 }
 

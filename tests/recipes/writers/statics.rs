@@ -4,7 +4,7 @@ use std::sync::{Arc, LazyLock};
 
 use futures::FutureExt;
 use mtaio::TtlCache;
-use mtaio::queue::BatchWriter;
+use mtaio::batch::BatchWriter;
 use mtaio_tokio::{CurrentTokio, Tokio};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::sleep;

@@ -6,9 +6,9 @@ use std::sync::Arc;
 
 use futures::future::{BoxFuture, join_all};
 use futures::{FutureExt, stream};
+use mtaio::batch::Batcher;
 use mtaio::error::FlattenErr;
 use mtaio::pipeline::{Batch, BoxOpened, BoxPipeline, PipelineError, Stage, pipeline};
-use mtaio::policy::Batcher;
 use mtaio::supervisor::Supervisor;
 use mtaio::time::timeout;
 use mtaio::{CancellationToken, EventEmitter, ResourceScope, Retryable, Runtime, RuntimeExt};

@@ -8,12 +8,11 @@ use std::task::Poll;
 use std::time::Duration;
 
 use anyhow::{Result, bail};
+use mtaio::batch::{BatchWriter, Batcher, Debouncer};
 use mtaio::cache::{DistributedCache, FaultNode, LayeredCache, Link, MemoryNode, NodeFaults};
-use mtaio::keyed::Debouncer;
 use mtaio::monitor::{Alert, Monitor, Severity};
 use mtaio::pipeline::{PipelineError, Stage, pipeline};
-use mtaio::policy::Batcher;
-use mtaio::queue::{BatchWriter, Overflow};
+use mtaio::queue::Overflow;
 use mtaio::scope::AsyncClose;
 use mtaio::time::timeout;
 use mtaio::{DynRuntime, EventEmitter, GiveUp, ResourceScope, Runtime, RuntimeExt, TaskExecutor};

@@ -2,7 +2,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use futures_util::FutureExt;
-use mtaio::queue::{BatchWriter, BatchWriterBuilder, PutError};
+use mtaio::batch::{BatchWriter, BatchWriterBuilder};
+use mtaio::queue::PutError;
 use mtaio::time::Backoff;
 use mtaio_threads::{Counter, MS, NEVER, Result, Rt, check, on_threads, race, switch};
 

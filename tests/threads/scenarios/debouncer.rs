@@ -2,7 +2,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::SystemTime;
 
-use mtaio::keyed::{Debouncer, DebouncerBuilder, DebouncerError};
+use mtaio::batch::{Debouncer, DebouncerBuilder, DebouncerError};
 use mtaio::time::Backoff;
 use mtaio::{Instant, Runtime, TaskName};
 use mtaio_threads::{Counter, MS, NEVER, Result, Rt, check, on_threads, race, switch};

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use futures_util::FutureExt;
 use mtaio::Runtime;
+use mtaio::batch::{Batcher, BatcherError};
 use mtaio::policy::{
-    Always, Batcher, BatcherError, BudgetSettings, Endpoints, Policy, PolicySettings, Retry,
-    RetryBudget, RetrySettings,
+    Always, BudgetSettings, Endpoints, Policy, PolicySettings, Retry, RetryBudget, RetrySettings,
 };
 use mtaio_threads::{Counter, NEVER, check, on_threads, race, switch};
 

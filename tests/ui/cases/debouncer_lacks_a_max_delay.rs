@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use mtaio::batch::Debouncer;
 use mtaio::Runtime;
-use mtaio::keyed::Debouncer;
 
 async fn save((_document, _text): (u64, String)) -> anyhow::Result<()> {
     Ok(())

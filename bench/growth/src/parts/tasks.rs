@@ -2,8 +2,8 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};
+use mtaio::batch::Batcher;
 use mtaio::pipeline::{Parallel, pipeline};
-use mtaio::policy::Batcher;
 use mtaio::queue::Overflow;
 use mtaio::supervisor::Supervisor;
 use mtaio::{CancellationToken, ResourceScope, StreamExt as _, TaskExecutor};

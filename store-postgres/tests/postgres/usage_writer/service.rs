@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use mtaio::queue::BatchWriter;
+use mtaio::batch::BatchWriter;
 use mtaio_test::process::{Process, this_binary};
 use mtaio_tokio::{Tokio, shutdown_signal};
 

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use futures_util::future::join_all;
+use mtaio::batch::Batcher;
 use mtaio::keyed::PerKey;
 use mtaio::monitor::PolicyCounts;
 use mtaio::policy::{
-    Batcher, BreakerError, BreakerSettings, CircuitBreaker, Endpoints, GaveUp, Policy, PolicyError,
+    BreakerError, BreakerSettings, CircuitBreaker, Endpoints, GaveUp, Policy, PolicyError,
     PolicyEvent, Retry, RetryBudget,
 };
 use mtaio::time::Timeouts;

@@ -6,15 +6,15 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::thread;
 
+use mtaio::batch::{BatchWriter, Debouncer};
 use mtaio::cache::TtlCache;
-use mtaio::keyed::{Debouncer, InUse, PerKey};
+use mtaio::keyed::{InUse, PerKey};
 use mtaio::limit::{
     AdaptiveConcurrencySettings, ConcurrencyLimiter, RateSettings, ResourceSettings, Window,
     WindowLimiter,
 };
 use mtaio::monitor::PolicyCounts;
 use mtaio::policy::{CircuitBreaker, Policy};
-use mtaio::queue::BatchWriter;
 use mtaio::{ConfigError, DynRuntime, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::{LONG, in_virtual_time, ms, on_every_runtime};

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use mtaio::keyed::{Debouncer, PerKey};
-use mtaio::queue::BatchWriter;
+use mtaio::batch::{BatchWriter, Debouncer};
+use mtaio::keyed::PerKey;
 use mtaio::{Instant, Runtime, RuntimeExt};
 use mtaio_test::in_virtual_time;
 

@@ -2,7 +2,8 @@
 
 use std::sync::{Arc, Mutex};
 
-use mtaio::policy::{Batcher, BatcherCall, BatcherError, Policy, Retry};
+use mtaio::batch::{Batcher, BatcherCall, BatcherError};
+use mtaio::policy::{Policy, Retry};
 use mtaio::time::Deadline;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
@@ -10,7 +11,7 @@ use mtaio_test::{
     LONG, WORKER, done_or_dropped, eventually, in_virtual_time, ms, on_every_runtime, survives,
 };
 
-use crate::policy::Count;
+use super::Count;
 
 type Batches = Arc<Mutex<Vec<Vec<u32>>>>;
 

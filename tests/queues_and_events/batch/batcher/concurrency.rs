@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::join_all;
+use mtaio::batch::{Batcher, BatcherBuilder, BatcherError};
 use mtaio::limit::ConcurrencyLimiter;
-use mtaio::policy::{Batcher, BatcherBuilder, BatcherError};
 use mtaio::time::timeout;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;

@@ -5,8 +5,9 @@ use std::io;
 use std::sync::{Arc, Mutex};
 
 use futures::future::{join_all, try_join_all};
+use mtaio::batch::{Batcher, BatcherError};
 use mtaio::error::{FlattenErr, find_cause, is_timed_out};
-use mtaio::policy::{Batcher, BatcherError, Policy};
+use mtaio::policy::Policy;
 use mtaio::time::timeout;
 use mtaio::{GiveUp, RetryAfter, Retryable, Runtime};
 use mtaio_test::{LONG, in_virtual_time, ms, on_every_runtime};
@@ -59,7 +60,7 @@ async fn a_hung_batch_cannot_keep_its_slot<R: Runtime>(rt: R) {
 in_virtual_time!(seeds = 5; a_hung_batch_cannot_keep_its_slot);
 
 async fn every_caller_gets_the_error_and_nothing_is_cached<R: Runtime>(rt: R) {
-    let calls = crate::policy::Count::default();
+    let calls = super::Count::default();
     let load = async move |ids: Vec<u32>| -> io::Result<Vec<_>> {
         if calls.up() == 1 {
             return Err(io::Error::other("down"));

@@ -5,8 +5,8 @@ use std::pin::pin;
 
 use futures::future::join_all;
 use futures::{FutureExt, StreamExt as _, stream};
+use mtaio::batch::{Batcher, BatcherBuilder, BatcherError};
 use mtaio::monitor::{Page, Registry};
-use mtaio::policy::{Batcher, BatcherBuilder, BatcherError};
 use mtaio::time::{Deadline, timeout};
 use mtaio::{Retryable, Runtime, RuntimeExt, StreamExt};
 use mtaio_test::{

@@ -6,8 +6,8 @@ use std::future::pending;
 use std::sync::{Arc, Mutex};
 
 use futures::future::join_all;
+use mtaio::batch::{Batcher, BatcherError};
 use mtaio::error::find_cause;
-use mtaio::policy::{Batcher, BatcherError};
 use mtaio::time::timeout;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_test::{

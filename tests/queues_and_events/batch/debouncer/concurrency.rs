@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::SeqCst;
 
-use mtaio::keyed::Debouncer;
+use mtaio::batch::Debouncer;
 use mtaio::limit::ConcurrencyLimiter;
 use mtaio::time::{Backoff, Jitter, timeout};
 use mtaio::{RetryAfter, Runtime, RuntimeExt};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use mtaio::keyed::Debouncer;
+use mtaio::batch::Debouncer;
 use mtaio::monitor::{Page, Registry};
 use mtaio::time::Backoff;
 use mtaio::{GiveUp, RetryAfter, Runtime, RuntimeExt, with_causes};
@@ -161,7 +161,7 @@ fn failures_and_lost_values_are_logged() {
     let lines: Vec<_> = recorder.events().iter().map(|event| event.line(event.target)).collect();
     let failed = |attempt| {
         let fields = format!("attempt={attempt} error=\"not saved: refused\"");
-        format!("mtaio::keyed message=a debounced call failed {fields}")
+        format!("mtaio::batch message=a debounced call failed {fields}")
     };
     assert_eq!(lines[..3], [1, 2, 4].map(failed));
     assert!(lines[3].ends_with("permanently and will not be retried attempt=6 error=\"deleted\""));

@@ -1,6 +1,6 @@
 //! Values whose call has returned a `GiveUp`.
 
-use mtaio::keyed::{Debouncer, DebouncerError};
+use mtaio::batch::{Debouncer, DebouncerError};
 use mtaio::{GiveUp, Runtime, RuntimeExt};
 use mtaio_test::log::{Recorder, set_subscriber};
 use mtaio_test::{Host, LONG, TokioPaused, in_virtual_time};

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering::SeqCst;
 
 use allocation_counter::measure;
 use futures::FutureExt;
-use mtaio::keyed::Debouncer;
+use mtaio::batch::Debouncer;
 use mtaio::time::Backoff;
 use mtaio::{Runtime, RuntimeExt, TaskName};
 use mtaio_test::{Hooked, Hooks, Host, LONG, TokioPaused};

@@ -1,7 +1,5 @@
 //! `Debouncer`.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail")]
-
 mod concurrency;
 mod failures;
 mod given_up;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use mtaio::keyed::{Debouncer, DebouncerError};
+use mtaio::batch::{Debouncer, DebouncerError};
 use mtaio::time::{Backoff, timeout};
 use mtaio::{GiveUp, Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};

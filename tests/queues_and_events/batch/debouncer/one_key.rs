@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use mtaio::keyed::{Debouncer, DebouncerError};
+use mtaio::batch::{Debouncer, DebouncerError};
 use mtaio::time::{Backoff, timeout};
 use mtaio::{Ambient, GiveUp, RetryAfter, Runtime, RuntimeExt};
 use mtaio_test::{Held, Host, LONG, TokioPaused, eventually, in_virtual_time, ms, poll_once};

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
-use mtaio::keyed::Debouncer;
+use mtaio::batch::Debouncer;
 use mtaio::time::{Backoff, timeout};
 use mtaio::{GiveUp, RetryAfter, Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};

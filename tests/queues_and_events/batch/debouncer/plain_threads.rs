@@ -2,7 +2,7 @@
 
 use std::thread;
 
-use mtaio::keyed::{Debouncer, DebouncerError};
+use mtaio::batch::{Debouncer, DebouncerError};
 use mtaio::{DynRuntime, Runtime};
 use mtaio_test::{Host, LONG, TokioPaused, block_on};
 use mtaio_tokio::{CurrentTokio, StrictTokio};

@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicU32;
 use std::sync::atomic::Ordering::SeqCst;
 
 use futures::future::join_all;
-use mtaio::keyed::{Debouncer, DebouncerError};
+use mtaio::batch::{Debouncer, DebouncerError};
 use mtaio::time::Backoff;
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_test::{

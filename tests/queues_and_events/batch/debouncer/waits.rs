@@ -4,8 +4,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use mtaio::batch::{Debouncer, DebouncerError};
 use mtaio::error::{FlattenErr, is_rejected};
-use mtaio::keyed::{Debouncer, DebouncerError};
 use mtaio::limit::ConcurrencyLimiter;
 use mtaio::policy::Policy;
 use mtaio::time::sleep;

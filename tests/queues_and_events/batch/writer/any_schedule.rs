@@ -6,7 +6,8 @@ use std::thread;
 use std::time::Duration;
 
 use futures::future::join_all;
-use mtaio::queue::{BatchWriter, FlushError, PutError};
+use mtaio::batch::{BatchWriter, FlushError};
+use mtaio::queue::PutError;
 use mtaio::time::{Backoff, timeout};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Cancel, Explore, Sim};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use mtaio::queue::{BatchWriter, BatchWriterBuilder, WriteError};
+use mtaio::batch::{BatchWriter, BatchWriterBuilder, WriteError};
 use mtaio::time::Backoff;
 use mtaio::{Retryable, Runtime, RuntimeExt};
 use mtaio_test::{in_virtual_time, ms, poll_once};

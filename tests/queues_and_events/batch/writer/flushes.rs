@@ -4,8 +4,8 @@ use std::error::Error;
 use std::pin::pin;
 
 use futures::future::join_all;
+use mtaio::batch::BatchWriter;
 use mtaio::error::is_timed_out;
-use mtaio::queue::BatchWriter;
 use mtaio::time::{Backoff, Deadline};
 use mtaio::{GiveUp, Retryable, Runtime, RuntimeExt};
 use mtaio_sim::Sim;

@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures::future::join_all;
-use mtaio::queue::{BatchWriter, BatchWriterBuilder};
+use mtaio::batch::{BatchWriter, BatchWriterBuilder};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
 use mtaio_test::{ms, poll_once};

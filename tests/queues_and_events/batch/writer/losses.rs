@@ -4,8 +4,8 @@ use std::future::pending;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use mtaio::batch::{BatchWriter, BatchWriterStats};
 use mtaio::error::find_cause;
-use mtaio::queue::{BatchWriter, BatchWriterStats};
 use mtaio::{GiveUp, RetryAfter, Runtime, RuntimeExt};
 use mtaio_test::{in_virtual_time, ms, on_every_real_runtime};
 

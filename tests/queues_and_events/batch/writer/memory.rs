@@ -6,7 +6,7 @@ use allocation_counter::measure;
 use futures::future::join_all;
 use futures::stream::{FuturesUnordered, StreamExt};
 use mtaio::RuntimeExt;
-use mtaio::queue::BatchWriter;
+use mtaio::batch::BatchWriter;
 use mtaio_sim::Sim;
 use mtaio_test::{grows_with_the_work, ms};
 use mtaio_tokio::Tokio;

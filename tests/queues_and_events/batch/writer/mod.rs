@@ -1,8 +1,6 @@
 //! `BatchWriter`. `model/` predicts every call, and `any_schedule.rs` checks the invariants under
 //! concurrency. The other files check the defaults, and what those two can't reach.
 
-#![allow(clippy::unwrap_used, reason = "a test may fail")]
-
 mod any_schedule;
 mod bad_items;
 mod flushes;
@@ -20,7 +18,7 @@ use std::error::Error;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use mtaio::queue::{BatchWriter, BatchWriterBuilder};
+use mtaio::batch::{BatchWriter, BatchWriterBuilder};
 use mtaio::{GiveUp, RetryAfter, Runtime, RuntimeExt, with_causes};
 
 const SECOND: Duration = Duration::from_secs(1);

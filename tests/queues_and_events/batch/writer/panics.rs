@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, OnceLock};
 use std::task::Context;
 
-use mtaio::queue::BatchWriter;
+use mtaio::batch::BatchWriter;
 use mtaio::{RuntimeExt, with_causes};
 use mtaio_sim::Sim;
 use mtaio_test::{Bomb, panicking_waker, waker_fn, watched};

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use mtaio::RuntimeExt;
-use mtaio::queue::{BatchWriter, PutError};
+use mtaio::batch::BatchWriter;
+use mtaio::queue::PutError;
 use mtaio::time::timeout;
 use mtaio_sim::Sim;
 use mtaio_test::{lets_others_run, poll_once};

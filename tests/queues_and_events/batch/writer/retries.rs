@@ -4,7 +4,7 @@ use std::io;
 use std::time::Duration;
 
 use mtaio::RuntimeExt;
-use mtaio::queue::BatchWriter;
+use mtaio::batch::BatchWriter;
 use mtaio::time::{Backoff, Deadline};
 use mtaio_sim::Sim;
 use mtaio_test::ms;

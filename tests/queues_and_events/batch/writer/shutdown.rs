@@ -7,7 +7,7 @@ use std::task::Context;
 use std::thread;
 
 use futures::future::join;
-use mtaio::queue::BatchWriter;
+use mtaio::batch::BatchWriter;
 use mtaio::time::{Backoff, Deadline};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};

@@ -6,8 +6,9 @@ use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
 use futures::future::join_all;
+use mtaio::batch::BatchWriter;
 use mtaio::error::is_timed_out;
-use mtaio::queue::{BatchWriter, PutError};
+use mtaio::queue::PutError;
 use mtaio::time::Deadline;
 use mtaio::{Retryable, Runtime, RuntimeExt};
 use mtaio_sim::Sim;

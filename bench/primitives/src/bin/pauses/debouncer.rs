@@ -2,7 +2,7 @@
 
 use std::convert::Infallible;
 
-use mtaio::keyed::Debouncer;
+use mtaio::batch::Debouncer;
 use mtaio_tokio::Tokio;
 use tokio::runtime::Builder;
 

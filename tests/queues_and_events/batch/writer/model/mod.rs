@@ -10,7 +10,8 @@ mod prediction;
 use std::sync::Arc;
 
 use futures::future::join_all;
-use mtaio::queue::{BatchWriter, FlushError, PutError};
+use mtaio::batch::{BatchWriter, FlushError};
+use mtaio::queue::PutError;
 use mtaio::time::Backoff;
 use mtaio::{Retryable, Runtime};
 use mtaio_sim::{Explore, Faults, Sim};
