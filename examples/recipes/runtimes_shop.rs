@@ -11,15 +11,15 @@ use mtaio::{EventEmitter, Runtime, TtlCache};
 
 async fn shop(rt: impl Runtime) -> anyhow::Result<()> {
     let supplier = Policy::standard(&rt, UnlessPermanent);
-    let prices = Arc::new(TtlCache::<String, u32>::new(&rt, 10_000)?);
+    let prices = TtlCache::<String, u32>::new(&rt, 10_000)?;
 
     let checkout = pipeline::<anyhow::Error>().then(async move |item: String| {
         let price = prices.get_or_load(&item, || supplier.run(fetch_price)).await.flatten_err()?;
         anyhow::Ok(format!("{item} costs {price} EUR"))
     });
-    let checkout = Arc::new(checkout.open(&rt).await?);
+    let checkout = checkout.open(&rt).await?;
 
-    let (events, orders) = (EventEmitter::new(), Arc::clone(&checkout));
+    let (events, orders) = (EventEmitter::new(), checkout.clone());
     events.named("order").on(async move |item: &String| {
         println!("{}", orders.process(item.clone()).await.flatten_err()?);
         anyhow::Ok(())

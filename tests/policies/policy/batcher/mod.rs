@@ -1,7 +1,0 @@
-//! `Batcher`.
-
-mod calls;
-mod concurrency;
-mod keyed;
-mod limits;
-mod model;
