@@ -9,8 +9,8 @@ use super::error::LeaseError;
 use super::held::HeldLease;
 use super::lease::Lease;
 use super::store::LeaseReply;
+use crate::cancellation::cleanup::delay_shutdown;
 use crate::executor::CancellationToken;
-use crate::supervisor::cleanup::delay_shutdown;
 use crate::sync::{RunToCompletion, lock};
 use crate::time::until_deadline;
 

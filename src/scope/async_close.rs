@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::error::CloseFailure;
+pub use crate::cancellation::DEFAULT_CLOSE_LIMIT;
 
 /// A resource that is closed by an async operation, such as a connection or a buffered file.
 ///
@@ -51,25 +52,30 @@ pub trait AsyncClose: Sized {
     /// Closes the resource within `limit`. A scope with a time limit calls this method.
     ///
     /// By default, it calls [`close`](Self::close), and the scope drops that future when the time
-    /// is up. Override it if the resource can stop early and report what it has lost.
+    /// is up. Override it if the resource can stop early and report what it has lost. `limit` is
+    /// nine tenths of the time that the scope allows, which leaves room for that report.
     fn close_in(self, limit: Duration) -> impl Future<Output = Result<(), Self::Error>> + Send {
         let _ = limit;
         self.close()
     }
 }
 
-/// The time that our own components get to close, in a scope without a time limit.
-pub const DEFAULT_CLOSE_LIMIT: Duration = Duration::from_secs(30);
-
 impl<T: AsyncClose + Send + Sync> AsyncClose for Arc<T> {
     type Error = Box<dyn Error + Send + Sync>;
 
     async fn close(self) -> Result<(), Self::Error> {
-        match Self::try_unwrap(self) {
-            Ok(last) => last.close().await.map_err(Into::into),
-            Err(shared) => Err(StillShared { others: Self::strong_count(&shared) - 1 }.into()),
-        }
+        let last = into_last(self)?;
+        last.close().await.map_err(Into::into)
     }
+
+    async fn close_in(self, limit: Duration) -> Result<(), Self::Error> {
+        let last = into_last(self)?;
+        last.close_in(limit).await.map_err(Into::into)
+    }
+}
+
+fn into_last<T>(shared: Arc<T>) -> Result<T, StillShared> {
+    Arc::try_unwrap(shared).map_err(|shared| StillShared { others: Arc::strong_count(&shared) - 1 })
 }
 
 /// A resource was not closed, because other references to it exist. It will be dropped with the last reference.
@@ -88,7 +94,10 @@ impl StillShared {
     }
 }
 
-/// The return type of a closure that closes a resource: `()`, or `Result<(), E>` where `E` is an error or a string.
+/// The output of a scope's task, or of a closure that closes a resource.
+///
+/// It is `()`, a `Result<(), E>` where `E` is an error or a string, or the report of job workers or
+/// of a pipeline.
 #[diagnostic::on_unimplemented(
     message = "a resource can't be closed by what returns `{Self}`",
     label = "neither `()` nor a `Result<(), E>`",

@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use mtaio_runtime::{Ambient, Coop};
 
+use super::closing::Closing;
 use super::error::{CloseError, CloseFailure};
-use super::resources::{Closing, Key, Resources};
+use super::resources::{Key, Resources};
+use crate::cancellation::announced;
 use crate::contain::{discard, poll_to_end};
 use crate::macros::debug_shows;
 use crate::time::timeout;
@@ -71,9 +73,11 @@ impl Open<'_> {
     /// turned out not to exist, because it failed to open.
     pub(super) async fn close(mut self) -> (Option<Cow<'static, str>>, Result<(), CloseFailure>) {
         Coop::new().await;
-        if self.closing.is_none() {
+        let Some(closing) = &mut self.closing else {
             return (self.resources.remove(self.key), Err(CloseFailure::Forgotten));
-        }
+        };
+        closing.limit = self.limit.map(announced);
+
         // Ignore the caller's deadline, which may be the reason the scope is ending.
         let ambient = Ambient::current().without_deadline();
         let closed = poll_fn(|cx| poll_to_end(Pin::new(&mut self.closing), cx));

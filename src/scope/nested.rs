@@ -4,7 +4,8 @@ use std::sync::{Arc, Mutex};
 
 use async_lock::Semaphore;
 
-use super::resources::{Closing, Entry, Key, List};
+use super::closing::Closing;
+use super::resources::{Entry, Key, List};
 use crate::sync::lock;
 
 /// An entry of the outer scope that doesn't finish closing until this is dropped. It is the newest
@@ -27,13 +28,12 @@ impl Barrier {
 
         let lifted = Arc::new(Semaphore::new(0));
         let wait = lifted.acquire_arc();
-        let closing: Closing = Box::pin(async move {
+        let closing = Closing::new(|_| async move {
             wait.await;
             Ok(())
         });
 
-        let entry = Entry { name: "inner scope".into(), limit: None, closing: Some(closing) };
-        let key = list.push(entry);
+        let key = list.push(Entry::new("inner scope".into(), Some(closing)));
         let barrier = Arc::new(Self { outer: Arc::clone(outer), key, lifted });
         list.barrier = Some((key, Arc::downgrade(&barrier)));
         barrier

@@ -6,10 +6,11 @@ use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use mtaio_runtime::{Ambient, JoinError, RuntimeExt, TaskName};
+use mtaio_runtime::{Ambient, JoinError, Runtime, RuntimeExt, TaskName};
 
+use super::closing::Closing;
 use super::error::CloseFailure;
-use super::resources::{Closing, Key, Resources};
+use super::resources::{Key, Resources};
 use super::scoped::{Held, Scoped};
 use crate::log;
 
@@ -87,9 +88,14 @@ fn finish_in_task(resources: &Resources, key: Key, open: Creation<Closing, BoxEr
     };
     let task = Ambient::empty().enter(|| resources.rt.spawn_named(task_name, opened));
 
-    let closing: Closing = Box::pin(async move {
+    let rt = resources.rt.clone();
+    let closing = Closing::new(|limit| async move {
+        let began = rt.now();
         match task.await {
-            Ok(Some(closing)) => closing.await,
+            Ok(Some(mut closing)) => {
+                closing.limit = limit.map(|limit| limit.saturating_sub(rt.now() - began));
+                closing.await
+            }
             Ok(None) => Ok(()),
             Err(JoinError::Panicked(panic)) => Err(CloseFailure::Panicked(panic)),
             // Only dropping this future cancels the task.

@@ -11,7 +11,7 @@ use super::error::{CloseError, CloseErrors, ScopeError};
 pub struct Outcome<T> {
     /// The return value of the body, or its panic.
     pub body: Result<T, Panic>,
-    /// The resources that did not close, in closing order.
+    /// The resources that did not close, in closing order, after any tasks that ended early.
     pub close_errors: Vec<CloseError>,
 }
 

@@ -53,8 +53,8 @@ struct Node {
     /// to cancel, which ends the task.
     is_trigger: bool,
     waiters: Mutex<Line>,
-    /// Shared by the nodes that descend from one root token. Their `links` are only locked while
-    /// this is held, so they may be locked in any order.
+    /// Shared by the nodes that descend from one root token. Several `links` are only locked at a
+    /// time while this is held, so they may be locked in any order.
     tree: Arc<Mutex<()>>,
     links: Mutex<Links>,
 }
@@ -137,8 +137,26 @@ impl CancellationToken {
 
     /// Returns the time by which the work that watches this token must have ended.
     ///
-    /// A scope or a supervisor sets it when it cancels the token in a shutdown. Until then, and
-    /// after a plain [`cancel`](Self::cancel), there is none. A child has its parent's deadline.
+    /// A scope or a supervisor sets it when it cancels the token in a shutdown, and cuts the work
+    /// off shortly after it. Until then there is none, even after a plain [`cancel`](Self::cancel).
+    /// A child has its parent's deadline, or an earlier one.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::time::Duration;
+    /// use mtaio::{ResourceScope, Runtime};
+    ///
+    /// # mtaio_sim::Sim::run(0, |rt| async move {
+    /// let scope = ResourceScope::new(&rt);
+    /// scope.add_task("uploads", async move |stop| {
+    ///     stop.cancelled().await;
+    ///     assert_eq!(stop.deadline(), Some(rt.now() + Duration::from_secs(9)));
+    /// });
+    /// scope.serve_until(async {}, Duration::from_secs(10)).await;
+    /// scope.close().await
+    /// # }).unwrap();
+    /// ```
     pub fn deadline(&self) -> Option<Instant> {
         lock(&self.node().links).deadline
     }

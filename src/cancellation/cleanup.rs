@@ -11,24 +11,24 @@ use std::time::Duration;
 use futures_util::future::select;
 use mtaio_runtime::{DynRuntime, RuntimeExt};
 
-use crate::executor::CancellationToken;
+use super::CancellationToken;
 use crate::sync::{Shrink, lock};
 
 /// How long a shutdown waits for cleanup after its tasks have ended.
 const MAX_WAIT: Duration = Duration::from_secs(2);
 
-/// The pending cleanups of one supervisor. Each token is cancelled when its cleanup is done.
+/// The pending cleanups of one supervisor, or of one task of a scope. Each token is cancelled when its cleanup is done.
 #[derive(Clone, Default)]
-pub(super) struct Cleanups(Arc<Mutex<Vec<CancellationToken>>>);
+pub(crate) struct Cleanups(Arc<Mutex<Vec<CancellationToken>>>);
 
 thread_local! {
-    /// Set while a supervised task is polled.
+    /// Set while a supervisor's or a scope's task is polled.
     /// It has no destructor, so that those of other thread-locals can use it.
     static CURRENT: ManuallyDrop<RefCell<Option<Cleanups>>> =
         const { ManuallyDrop::new(RefCell::new(None)) };
 }
 
-/// Makes the current task's supervisor wait for `done` at the end of its shutdown. Does nothing in other tasks.
+/// Makes the current task's supervisor or scope wait for `done` at the end of its shutdown. Does nothing in other tasks.
 #[doc(hidden)]
 pub fn delay_shutdown(done: &CancellationToken) {
     if let Some(cleanups) = CURRENT.with(|current| current.borrow().clone()) {
@@ -44,7 +44,7 @@ pub fn delay_shutdown(done: &CancellationToken) {
 
 impl Cleanups {
     /// Runs `task`, and collects the cleanups that it registers.
-    pub(super) async fn collect_from(self, task: impl Future<Output = ()>) {
+    pub(crate) async fn collect_from(self, task: impl Future<Output = ()>) {
         struct Restore(Option<Cleanups>);
 
         impl Drop for Restore {
@@ -61,7 +61,7 @@ impl Cleanups {
         .await;
     }
 
-    pub(super) async fn wait(&self, rt: &DynRuntime) {
+    pub(crate) async fn wait(&self, rt: &DynRuntime) {
         // The tokens stay in the list during the wait, so that a concurrent shutdown waits too.
         let mut pending = lock(&self.0).clone();
         pending.retain(|done| !done.is_cancelled());
