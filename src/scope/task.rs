@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future::{AbortHandle, AbortRegistration, Abortable, BoxFuture};
-use mtaio_runtime::{Ambient, DynRuntime, Runtime, TaskName};
+use mtaio_runtime::{Ambient, DynRuntime, Runtime, RuntimeExt, TaskName};
 
 use super::closing::{Closed, Closing};
 use super::error::{CloseError, CloseFailure};
@@ -81,7 +81,8 @@ impl ScopeTask {
                 Err(panic) => Err(CloseFailure::Panicked(panic)),
             });
         });
-        resources.rt.spawn_detached(name, Ambient::current().without_deadline().attach(run));
+        let run = Ambient::current().without_deadline().attach(run);
+        resources.rt.spawn_named(name, run).detach();
     }
 
     /// Returns whether the task has been reported for ending before its turn.
