@@ -224,6 +224,21 @@ impl CancellationToken {
     }
 }
 
+/// Like [`CancellationToken::cancel_on`], and gives `token` the deadline that `future` returns.
+#[cfg(feature = "executor")]
+pub fn cancel_on_with_deadline<F>(token: &CancellationToken, rt: &impl Runtime, future: F)
+where
+    F: Future<Output = Option<Instant>> + Send + 'static,
+{
+    let trigger = token.add_trigger();
+    let guard = trigger.clone().drop_guard();
+    rt.spawn_detached(TaskName::from("cancel_on"), async move {
+        let _guard = guard;
+        let deadline = trigger.run_until_cancelled(future).await.flatten();
+        trigger.node().cancel(deadline);
+    });
+}
+
 impl Node {
     fn cancel(self: &Arc<Self>, deadline: Option<Instant>) {
         let tree = lock(&self.tree);
