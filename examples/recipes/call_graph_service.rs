@@ -4,7 +4,7 @@
 //
 // A list of URLs can hold the instances of a service, or the one address of their load balancer.
 // `protect` trusts its callers' deadlines, so on a public port, wrap it in the layers of
-// `call_graph_gateway.rs`.
+// `call_graph_gateway.rs`. If this service runs behind a load balancer, also add `DrainLayer`.
 
 use std::time::Duration;
 

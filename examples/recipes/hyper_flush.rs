@@ -1,26 +1,24 @@
-// A server whose handlers send items to a shared pipeline, which is shut down after the server. It
-// needs `axum` and `mtaio-hyper`.
-//
-// The flush's timeout, `drain_within` and any delay for a load balancer together must fit within
-// your platform's grace period.
+// A server whose handlers send items to a shared pipeline, which is flushed after the server has
+// stopped. It needs `axum` and `mtaio-hyper`.
 
 use std::time::Duration;
 
-use mtaio::error::FlattenErr;
 use mtaio::pipeline::BoxOpened;
-use mtaio::time::timeout;
-use mtaio::{CancellationToken, Runtime};
+use mtaio::{ResourceScope, Runtime};
 use mtaio_hyper::Server;
 
 async fn serve(
     rt: &impl Runtime,
     server: Server,
     router: axum::Router,
-    orders: &BoxOpened<String, u64, anyhow::Error>,
-    stop: &CancellationToken,
+    orders: BoxOpened<String, u64, anyhow::Error>,
+    signal: impl Future<Output = ()>,
 ) -> anyhow::Result<()> {
-    // No `?` here, or a drain timeout would skip the flush.
-    let drained = server.serve(router, stop).await;
-    timeout(rt, Duration::from_secs(4), orders.shutdown()).await?.flatten_err()?;
-    Ok(drained?)
+    let service = ResourceScope::new(rt).run(async |scope| {
+        // The scope closes in reverse order. It flushes the pipeline even if the server has failed.
+        scope.add("orders", orders);
+        scope.add_task("server", |stop| server.serve(router, &stop));
+        scope.serve_until(signal, Duration::from_secs(9)).await;
+    });
+    Ok(service.await.into_value()?)
 }

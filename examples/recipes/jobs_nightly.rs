@@ -4,7 +4,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use mtaio::CancellationToken;
+use mtaio::ResourceScope;
 use mtaio_jobs::{Job, JobKind, Jobs, Overlap};
 use mtaio_redis::RedisNode;
 use mtaio_redis::jobs::RedisJobs;
@@ -32,8 +32,7 @@ async fn main() -> anyhow::Result<()> {
     // Run Redis with `appendonly yes`. Otherwise, its crash silently loses the latest jobs.
     let node = RedisNode::builder("redis://localhost".parse()?).connect(&rt)?;
     let jobs = Jobs::builder(&rt, RedisJobs::new(&node)).register(write).build()?;
-    let stop = CancellationToken::new();
-    stop.cancel_on(&rt, shutdown_signal()?);
+    let signal = shutdown_signal()?;
 
     // At 03:00 Berlin time, until the workers begin to shut down.
     let nightly = jobs
@@ -42,7 +41,9 @@ async fn main() -> anyhow::Result<()> {
         // Only the latest report matters. If each run has its own work, as in billing, use `Queue`.
         .overlap(Overlap::Skip)
         .timeout(Duration::from_secs(3_600));
-    let workers = jobs.workers(4, ()).schedule(nightly);
-    workers.until(&stop).drain_within(Duration::from_secs(8)).await.into_result()?;
-    Ok(())
+    let service = ResourceScope::new(&rt).run(async |scope| {
+        scope.add_task("workers", |stop| jobs.workers(4, ()).schedule(nightly).until(&stop));
+        scope.serve_until(signal, Duration::from_secs(9)).await;
+    });
+    Ok(service.await.into_value()?)
 }

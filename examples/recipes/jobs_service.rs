@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use mtaio::CancellationToken;
+use mtaio::ResourceScope;
 use mtaio_jobs::{FileStore, Job, JobKind, Jobs, Push};
 use mtaio_tokio::{Tokio, shutdown_signal};
 
@@ -43,8 +43,11 @@ async fn serve(rt: Tokio) -> anyhow::Result<()> {
     // As a request handler would. The job is on disk when this returns.
     jobs.push(&Mail { to: "ada@example.com".into(), text: "Welcome!".into() }).await?;
 
-    let stop = CancellationToken::new();
-    stop.cancel_on(&rt, shutdown_signal()?);
-    jobs.workers(16, ()).until(&stop).drain_within(Duration::from_secs(8)).await.into_result()?;
-    Ok(())
+    // At shutdown, mails that are still running near the end of the 9 s go back into the queue.
+    let signal = shutdown_signal()?;
+    let service = ResourceScope::new(&rt).run(async |scope| {
+        scope.add_task("workers", |stop| jobs.workers(16, ()).until(&stop));
+        scope.serve_until(signal, Duration::from_secs(9)).await;
+    });
+    Ok(service.await.into_value()?)
 }

@@ -2,8 +2,8 @@
 // `axum` and the `signal` feature of `mtaio-tokio`.
 //
 // Raise your platform's grace period above `DRAIN_LIMIT`, or it kills the process. On Kubernetes,
-// that is the pod's `terminationGracePeriodSeconds`. Behind a load balancer, also keep the listener
-// open for a few seconds after the signal.
+// that is the pod's `terminationGracePeriodSeconds`. Behind a load balancer, also add `mtaio-http`'s
+// `DrainLayer`, which keeps the listener open for a few seconds after the signal.
 //
 // Don't end a reply with `take_until`. The client would get a part of its reply with a clean end,
 // and the shutdown would report success. Use `take_until` only for endless streams.
@@ -27,8 +27,7 @@ async fn serve(
 ) -> anyhow::Result<()> {
     let stop = CancellationToken::new();
     let tasks = Supervisor::new(rt, &stop);
-    let closing = async move { stop.cancelled().await };
-    let server = axum::serve(listener, router).with_graceful_shutdown(closing);
+    let server = axum::serve(listener, router).with_graceful_shutdown(stop.cancelled());
     tasks.try_spawn_once("server", server.into_future());
     Ok(tasks.run_until(signal, DRAIN_LIMIT).await?)
 }

@@ -28,7 +28,6 @@ program!(streaming_gateway);
 program!(streaming_two_lists);
 program!(streaming_drain, "no_run");
 program!(hyper_client);
-program!(hyper_drain);
 program!(hyper_flush);
 program!(hyper_connect_proxy);
 program!(tutorial_prices, "no_run");

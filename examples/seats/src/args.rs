@@ -9,7 +9,8 @@ const USAGE: &str = "options:
     --serve ADDRESS    serve until a signal, for example on 127.0.0.1:8080; without it the service
                        runs its self-test and ends
     --pause SECONDS    time between a signal and the closing of the listener; /ready fails meanwhile,
-                       so that a load balancer sends no more requests; default: 0";
+                       so that a load balancer sends no more requests; the shutdown may take five times
+                       as long; default: 0";
 
 /// The command-line options.
 #[derive(Clone, Copy, Debug)]

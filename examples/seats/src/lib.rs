@@ -4,7 +4,7 @@
 //! unreliable [`Store`], emits an event when an aircraft changes, exports metrics, and raises an
 //! alert when the store is down.
 //!
-//! - [`run`] is the whole program: server, supervision, [`self_test`] and graceful shutdown. `tokio-service` and
+//! - [`run`] is the whole program: server, background task, [`self_test`] and graceful shutdown. `tokio-service` and
 //!   `smol-service` only choose the runtime.
 //! - [`instance`] is the distributed variant. Instances share a cache and a rate limit in Redis, and get their data
 //!   from the upstream [`Fleet`]. `simulated-service` tests them under partitions and crashes.

@@ -40,11 +40,6 @@ pub fn status(status: StatusCode) -> Reply {
     Rejection::new(status).into_response()
 }
 
-/// The response to a load balancer's readiness probe.
-pub fn ready(is_ready: bool) -> Reply {
-    status(if is_ready { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE })
-}
-
 /// The seats, or 404 if the aircraft does not exist.
 pub(crate) fn seats(seats: Option<u32>) -> Reply {
     seats.map_or_else(|| status(StatusCode::NOT_FOUND), |seats| text(seats.to_string()))

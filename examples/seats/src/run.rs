@@ -2,20 +2,17 @@ use std::error::Error;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use mtaio::supervisor::Supervisor;
-use mtaio::{CancellationToken, Network, ResourceScope, RuntimeExt};
+use futures_util::future::join;
+use mtaio::{CancellationToken, Network, ResourceScope};
+use mtaio_http::server::DrainLayer;
 use mtaio_hyper::Server;
 use neutral_client::Connect;
 
 use crate::routes::router;
 use crate::{Args, Service, self_test};
 
-/// How long requests in flight get at shutdown.
-const DRAIN: Duration = Duration::from_secs(3);
-
-/// How long the resources get to close. With `DRAIN`, that is within Docker's 10 s, so extend the
-/// grace period by `--pause`.
-const CLOSE: Duration = Duration::from_secs(6);
+/// How long the whole shutdown may take without `--pause`. That is within Docker's 10 s.
+const BUDGET: Duration = Duration::from_secs(9);
 
 /// Runs the service according to the command line: until `signal`, or through its self-test.
 ///
@@ -23,35 +20,49 @@ const CLOSE: Duration = Duration::from_secs(6);
 ///
 /// If an option is invalid, the port is taken, the self-test fails, the server ends early, or a
 /// task fails or is cut off during the shutdown.
-pub async fn run(rt: &impl Network, signal: impl Future) -> Result<(), Box<dyn Error>> {
-    let (args, stop) = (Args::read()?, CancellationToken::new());
+pub async fn run(
+    rt: &impl Network,
+    signal: impl Future<Output = ()>,
+) -> Result<(), Box<dyn Error>> {
+    let args = Args::read()?;
+    // The server gets just under half of the budget, and may pause for half of its time.
+    let budget = BUDGET.max(args.pause.saturating_mul(5));
 
-    // The scope closes resources in reverse order.
-    let scope = ResourceScope::new(rt).close_within(CLOSE)?;
-    let outcome = scope.run(async |scope| {
+    // The scope stops its tasks and closes its resources in reverse order.
+    let outcome = ResourceScope::new(rt).run(async |scope| {
         let service = Service::open(rt, scope)?;
+        scope.add_task("statistics", |stop| service.statistics(rt, &stop).print_every_minute());
+
+        let router = router(rt, &service)?;
         let server = Server::bind(rt, args.address())?;
         let address = server.local_addr();
         println!("serving on {address}");
-        let (tasks, closing) = (Supervisor::new(rt, &stop), CancellationToken::new());
-        tasks.try_spawn_once("http server", server.serve(router(rt, &service, &stop)?, &closing));
-        let statistics = service.statistics(rt, &stop);
-        tasks.spawn("statistics", move || statistics.clone().print_every_minute());
-        if args.end_server {
-            closing.cancel();
-        }
+        scope.add_task("http server", |stop| {
+            let drain = DrainLayer::new(rt, &stop, "/ready", args.pause);
+            let close = drain.delayed_token();
+            if args.end_server {
+                close.cancel();
+            }
+            server.serve(router.layer(drain), &close)
+        });
 
         if args.serve.is_some() {
             // If the shutdown hangs, another Ctrl-C ends the process.
-            stop.run_until_cancelled(signal).await;
-            stop.cancel(); // `/ready` returns 503 from now on.
-            rt.sleep(args.pause).await;
-        } else {
-            self_test(rt, &service, connector(rt.clone(), address), &stop).await?;
+            scope.serve_until(signal, budget).await;
+            return Ok(());
         }
-        closing.cancel();
-        tasks.shutdown(DRAIN).await?;
-        println!("no requests in flight");
+
+        // The self-test stands in for the signal. Either side stops when the other one ends.
+        let stop = CancellationToken::new();
+        let serving = async {
+            let _guard = stop.clone().drop_guard();
+            scope.serve_until(stop.cancelled(), budget).await;
+        };
+        let testing = async {
+            let _guard = stop.clone().drop_guard();
+            self_test(rt, &service, connector(rt.clone(), address), &stop).await
+        };
+        join(serving, testing).await.1?;
         Ok::<_, Box<dyn Error>>(())
     });
     outcome.await.into_value()??;

@@ -27,7 +27,7 @@ pub struct Service {
 }
 
 impl Service {
-    /// Opens the service on `rt`. `scope` closes resources in reverse order, so add the listener
+    /// Opens the service on `rt`. `scope` closes resources in reverse order, so add the server
     /// after this call: then no requests arrive while the service closes.
     ///
     /// # Errors
@@ -41,11 +41,7 @@ impl Service {
         });
         let monitor = service.metrics.watched(rt, &service.emitter)?;
         let page = service.page.clone().monitor(&monitor);
-        scope.add_with("monitor", monitor, async |monitor| {
-            monitor.shutdown().await;
-            monitor.delivered().await;
-            println!("monitor: stopped after {} evaluations", monitor.stats().looks);
-        });
+        scope.add("monitor", monitor);
         Ok(Self { page, ..service })
     }
 

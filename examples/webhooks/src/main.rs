@@ -14,8 +14,7 @@ use std::{env, io};
 
 use lexopt::{Arg, Parser, ValueExt};
 use mtaio::settings::{SettingsFile, WithRest};
-use mtaio::supervisor::Supervisor;
-use mtaio::{CancellationToken, Network};
+use mtaio::{Network, ResourceScope};
 use mtaio_hyper::Server;
 use webhooks::{AnyError, Service, Webhooks};
 
@@ -61,14 +60,14 @@ async fn run(
         Err(_) => eprintln!("the admin pages are off: set ADMIN_PASSWORD to serve them"),
     }
 
-    let stop = CancellationToken::new();
-    let tasks = Supervisor::new(rt, &stop);
-    let server =
-        Server::builder().drain_within(Duration::from_secs(10)).bind(rt, &service.listen)?;
+    let server = Server::bind(rt, &service.listen)?;
     println!("listening on {}", server.local_addr());
 
-    // Accepted events are in the store, so the workers don't have to outlast the server.
-    tasks.try_spawn_once("server", server.serve(routes, &stop));
-    tasks.try_spawn_once("jobs", async move { hooks.deliver(&stop).await.into_result().map(drop) });
-    Ok(tasks.run_until(signal, Duration::from_secs(15)).await?)
+    // The server stops first, and then the workers.
+    let service = ResourceScope::new(rt).run(async |scope| {
+        scope.add_task("workers", |stop| async move { hooks.deliver(&stop).await });
+        scope.add_task("server", |stop| server.serve(routes, &stop));
+        scope.serve_until(signal, Duration::from_secs(25)).await;
+    });
+    Ok(service.await.into_value()?)
 }

@@ -10,6 +10,7 @@ mod client;
 mod common;
 mod connections;
 mod deadline;
+mod drain;
 mod endpoints;
 mod failing_routes;
 mod hosts;

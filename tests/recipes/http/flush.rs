@@ -1,7 +1,5 @@
 //! A server that is shut down while a request is in its pipeline.
 
-use std::sync::Arc;
-
 use http::Request;
 use mtaio::RuntimeExt;
 use mtaio::pipeline::{Stage, pipeline};
@@ -33,23 +31,21 @@ impl Stage<String> for Store {
 async fn shut_down_during_a_request() -> anyhow::Result<()> {
     let host = net().host("shop");
     let orders = pipeline::<anyhow::Error>().then(Store).open(&host).await?;
-    let orders: Arc<BoxOpened<_, _, _>> = Arc::new(orders);
-    let shared = Arc::clone(&orders);
+    let shared = orders.clone();
     let order = async move || shared.process("tea".to_owned()).await.is_ok().to_string();
     let server = Server::builder().bind(&host, "0.0.0.0:80")?;
 
     let request = Request::post("http://shop/").body(String::new())?;
     let _response = host.spawn(Client::new(&host).send(request));
-    let stop = CancellationToken::new();
-    stop.cancel_on(&host, sleep(SECOND));
-    serve(&host, server, axum::Router::new().fallback(order), &orders, &stop).await
+    serve(&host, server, axum::Router::new().fallback(order), orders, sleep(SECOND)).await
 }
 
 #[test]
 fn the_pipeline_is_flushed_although_a_request_hangs() {
     simulate(async || {
         DATABASE.start_incident(Fault::Hang);
-        assert!(shut_down_during_a_request().await.unwrap_err().is::<DrainTimeout>());
+        let error = shut_down_during_a_request().await.unwrap_err();
+        assert!(error.chain().any(|cause| cause.is::<DrainTimeout>()), "{error:#}");
         assert_eq!(LOG.succeeded().len(), 1);
         Ok(())
     });
@@ -58,7 +54,7 @@ fn the_pipeline_is_flushed_although_a_request_hangs() {
 #[test]
 fn a_slow_request_finishes_and_a_failed_flush_is_reported() {
     simulate(async || {
-        DATABASE.start_incident(Fault::Delay(5 * SECOND));
+        DATABASE.start_incident(Fault::Delay(4 * SECOND));
         LOG.start_incident(Fault::Fail);
         let error = shut_down_during_a_request().await.unwrap_err();
         assert!(format!("{error:#}").contains("log is down"), "{error:#}");
@@ -74,7 +70,7 @@ fn a_flush_that_hangs_is_reported() {
         let start = sim().now();
         let error = shut_down_during_a_request().await.unwrap_err();
         assert!(mtaio::error::is_timed_out(error.as_ref()), "{error:#}");
-        assert!(sim().now() - start < 30 * SECOND);
+        assert!(sim().now() - start <= 10 * SECOND);
         Ok(())
     });
 }

@@ -102,7 +102,7 @@ async fn a_client_that_stalls_in_its_headers_does_not_block_the_exit() {
 
     let error = finish(main()).await.unwrap_err();
     assert!(error.to_string().contains("server"), "{error}");
-    assert_eq!(start.elapsed().as_secs(), 3_608);
+    assert_eq!(start.elapsed().as_secs(), 3_604);
 }
 
 #[tokio::test(start_paused = true)]

@@ -5,7 +5,6 @@ mod connect_proxy;
 mod failover;
 mod flush;
 mod hyper_client;
-mod hyper_drain;
 mod idempotency;
 mod overloaded_hosts;
 mod server;

@@ -4,12 +4,12 @@ use std::future::pending;
 
 use mtaio::lease::Lease;
 use mtaio::supervisor::Supervisor;
-use mtaio::{CancellationToken, RuntimeExt};
+use mtaio::{CancellationToken, ResourceScope, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
 use mtaio_test::ms;
 
 use super::store::{Mode, Server, Store};
-use super::{Resource, SECOND, TTL, is_free};
+use super::{Resource, SECOND, TTL, is_free, take};
 
 struct Instance {
     store: Store,
@@ -51,6 +51,35 @@ impl Instance {
         let report = self.tasks.shutdown(SECOND).report().await;
         assert!(report.failed.is_empty() && report.failed_during_shutdown.is_empty(), "{report:?}");
     }
+}
+
+#[test]
+fn a_scope_releases_its_leases_before_it_ends() {
+    Sim::explore(Explore::new().seeds(0..10), async |rt| {
+        let server = Server::new(&rt);
+        let store = server.connect();
+        store.set(Mode::SlowRequest(ms(10)));
+        let lease = store.lease();
+        let other = server.connect().lease();
+
+        let scope = ResourceScope::new(&rt);
+        scope.add("lease", take(&lease).await);
+        scope.close().await.unwrap();
+        assert!(is_free(&other).await);
+
+        let service = ResourceScope::new(&rt).run(async |scope| {
+            scope.add_task("leader", |stop| {
+                let tasks = Supervisor::new(&rt, &stop);
+                let job = async |_: u64| pending::<Result<(), String>>().await;
+                tasks.try_spawn("hung", lease.leading(&stop, job));
+                tasks
+            });
+            scope.serve_until(rt.sleep(SECOND), 5 * SECOND).await;
+        });
+        let error = service.await.into_value().unwrap_err();
+        assert!(error.to_string().contains("`hung`"), "{error}");
+        assert!(is_free(&other).await);
+    });
 }
 
 #[test]

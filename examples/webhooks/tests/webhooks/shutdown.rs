@@ -19,7 +19,7 @@ fn a_request_that_is_cut_off_fails_the_shutdown() {
         assert_eq!(first_line(&client), "HTTP/1.1 100 Continue");
 
         assert_eq!(service.stop("TERM").code(), Some(1));
-        assert!(service.output().contains("TaskFailed"));
+        assert!(service.output().contains("DrainTimeout"));
     });
 }
 

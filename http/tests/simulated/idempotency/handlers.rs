@@ -78,6 +78,24 @@ fn a_drain_waits_for_the_response_to_be_stored_but_not_past_its_limit() {
     });
 }
 
+#[test]
+fn a_scope_waits_for_a_handler_whose_client_has_left_or_reports_it() {
+    for (budget, is_done) in [(seconds(5), true), (ms(2), false)] {
+        Sim::run(0, |rt| async move {
+            let orders = Orders::new(&rt);
+            let layer = layer(&rt);
+            let service = orders.under(&layer);
+            assert!(timeout(&rt, ms(10), ask(&service, post("a", "book"))).await.is_err());
+
+            let scope = mtaio::ResourceScope::new(&rt).close_within(budget).unwrap();
+            scope.add("idempotency", layer.clone());
+            assert_eq!(scope.close().await.is_ok(), is_done);
+            assert_eq!(layer.drain(ms(1)).await.is_ok(), is_done);
+            layer.drain(seconds(5)).await.unwrap();
+        });
+    }
+}
+
 #[cfg(feature = "tracing")]
 #[test]
 fn a_handler_that_holds_its_key_for_ten_leases_is_logged_once() {

@@ -11,6 +11,7 @@ mod hooks;
 mod keys;
 mod leases;
 mod pipelines;
+mod scoped;
 pub(crate) mod spans;
 mod warnings;
 mod wasted_work;
