@@ -159,7 +159,7 @@ async fn retries_after_an_overload_pay_only_what_had_timed_out() {
 }
 
 mod mtaio {
-    pub(super) use mtaio::{CancellationToken, Runtime, supervisor};
+    pub(super) use mtaio::ResourceScope;
 
     pub(super) mod cache {
         use mtaio::{ConfigError, Runtime, cache};

@@ -227,7 +227,7 @@ fn it_ends_with_its_server() {
     let ended = command.args(["--serve", "127.0.0.1:0", "--end-server"]).output().unwrap();
     assert_eq!(ended.status.code(), Some(1));
     let errors = String::from_utf8(ended.stderr).unwrap();
-    assert!(errors.contains("task `http server` ended: it returned"), "{errors}");
+    assert!(errors.contains("`http server` ended before it was told to stop"), "{errors}");
 }
 
 /// A service that ran out of file descriptors accepts again when some are free.
