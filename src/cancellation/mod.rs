@@ -5,6 +5,8 @@ use std::time::Duration;
 pub(crate) mod cleanup;
 mod token;
 
+#[cfg(feature = "executor")]
+pub use self::token::cancel_on_with_deadline;
 pub use self::token::{CancellationToken, Cancelled, DropGuard, RunUntilCancelled};
 
 /// The time that our own components get to stop, if nothing else sets a limit.
