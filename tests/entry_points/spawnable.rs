@@ -403,6 +403,9 @@ async fn scopes_and_observables<R: Runtime>(rt: R) {
         let outcome = ResourceScope::new(&rt).run(async |scope| {
             scope.defer("log", async || {});
             scope.add_opening("file", async { Ok::<_, Infallible>("a") }, async |_| {}).await?;
+            scope.add_task("server", async |stop| stop.cancelled().await);
+            scope.add_task("feeds", |stop| Supervisor::new(&rt, &stop));
+            scope.serve_until(async {}, Duration::from_secs(60)).await;
             Ok::<_, Infallible>(name.len())
         });
         assert_eq!(outcome.await.into_result().unwrap(), 3);

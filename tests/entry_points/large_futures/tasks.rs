@@ -164,6 +164,17 @@ async fn scope_body(rt: Tokio) {
     ResourceScope::new(&rt).run(async |_| call::<()>().await).await.into_result().unwrap();
 }
 
+async fn scope_task(rt: Tokio) {
+    let scope = ResourceScope::new(&rt);
+    scope.add_task("task", |_| large(()));
+    scope.serve_until(std::future::pending(), MINUTE).await;
+    assert!(scope.close().await.is_err());
+}
+
+async fn scope_signal(rt: Tokio) {
+    ResourceScope::new(&rt).serve_until(large(()), MINUTE).await;
+}
+
 async fn nested_scope_body(rt: Tokio) {
     let outer = ResourceScope::new(&rt);
     let inner = ResourceScope::new(&rt).run_in(&outer, async |_| call::<()>().await);
@@ -236,6 +247,8 @@ on_a_small_stack!(
     supervised_once,
     supervisor_run_until,
     scope_body,
+    scope_task,
+    scope_signal,
     nested_scope_body,
     scope_closers,
     scope_opening,

@@ -8,6 +8,7 @@
 )]
 
 mod abandoned;
+mod budget;
 mod failures;
 mod limits;
 mod model;
@@ -16,5 +17,6 @@ mod opening;
 mod order;
 mod probe;
 mod runtime_shutdown;
+mod serving;
 mod shared;
 mod spawned;

@@ -5,7 +5,7 @@ use std::sync::mpsc;
 
 use mtaio::scope::{Abandoned, CloseError};
 use mtaio::{ResourceScope, RuntimeExt};
-use mtaio_test::{Bomb, Gate, Host};
+use mtaio_test::{Bomb, Gate, Host, LONG, block_on, poll_once};
 
 use crate::scope::probe::Journal;
 
@@ -46,6 +46,7 @@ when_gone!(
     a_scope_in_a_task_that_goes_with_its_runtime,
     a_scope_that_outlives_its_runtime,
     a_closing_that_goes_with_its_runtime,
+    a_task_that_goes_with_its_runtime_ends_the_service,
 );
 
 fn texts(errors: &[CloseError]) -> Vec<String> {
@@ -122,4 +123,16 @@ fn a_closing_that_goes_with_its_runtime<H: Host>() {
     assert_eq!(report.closed, ["c"]);
     assert_eq!(texts(&report.close_errors), ["b: the runtime is gone", "a: the runtime is gone"]);
     assert_eq!(journal.lines(), ["close c", "drop b", "drop a"]);
+}
+
+fn a_task_that_goes_with_its_runtime_ends_the_service<H: Host>() {
+    let scope = H::run(|rt| async move {
+        let scope = ResourceScope::new(&rt);
+        scope.add_task("server", |stop| stop.cancelled());
+        assert!(poll_once(&mut Box::pin(scope.serve_until(pending(), LONG))).await.is_pending());
+        scope
+    });
+    block_on(scope.serve_until(pending(), LONG));
+    let errors = block_on(scope.close()).expect_err("the service should fail");
+    assert_eq!(texts(errors.as_slice()), ["server: the runtime is gone"]);
 }

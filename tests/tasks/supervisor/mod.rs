@@ -5,4 +5,5 @@ mod lifecycle;
 mod reports;
 mod restarts;
 mod run_age;
+mod scoped;
 mod unfinished;

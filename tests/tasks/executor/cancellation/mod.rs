@@ -3,6 +3,7 @@
 #![allow(clippy::expect_used, unreachable_pub, reason = "a test may fail, and is no library")]
 
 mod cancel_on;
+mod deadline;
 mod races;
 mod tree;
 mod waiting;
