@@ -9,12 +9,14 @@
 
 mod abandoned;
 mod budget;
+mod components;
 mod failures;
 mod limits;
 mod model;
 mod nested;
 mod opening;
 mod order;
+mod pipelines;
 mod probe;
 mod runtime_shutdown;
 mod serving;
