@@ -1,12 +1,5 @@
-<<<<<<< HEAD
 // A server whose handlers send items to a shared pipeline, which is flushed after the server has
 // stopped. It needs `axum` and `mtaio-hyper`.
-=======
-// A server whose handlers send items to a shared pipeline, which is shut down after the server. It
-// needs `axum` and `mtaio-hyper`.
-//
-// Keep the budget of 25 s below your platform's grace period.
->>>>>>> closers
 
 use std::time::Duration;
 
@@ -21,7 +14,6 @@ async fn serve(
     orders: BoxOpened<String, u64, anyhow::Error>,
     signal: impl Future<Output = ()>,
 ) -> anyhow::Result<()> {
-<<<<<<< HEAD
     let service = ResourceScope::new(rt).run(async |scope| {
         // The scope closes in reverse order. It flushes the pipeline even if the server has failed.
         scope.add("orders", orders);
@@ -29,11 +21,4 @@ async fn serve(
         scope.serve_until(signal, Duration::from_secs(9)).await;
     });
     Ok(service.await.into_value()?)
-=======
-    let scope = ResourceScope::new(rt);
-    scope.add("orders", orders);
-    scope.add_task("server", async move |stop| server.serve(router, &stop).await);
-    scope.serve_until(signal, Duration::from_secs(25)).await;
-    Ok(scope.close().await?)
->>>>>>> closers
 }

@@ -3,7 +3,7 @@
 use http::Request;
 use mtaio::RuntimeExt;
 use mtaio::pipeline::{Stage, pipeline};
-use mtaio_hyper::Client;
+use mtaio_hyper::{Client, DrainTimeout};
 
 use crate::jobs::simulated::{call, net, sim, simulate, sleep};
 use crate::support::{Fault, SECOND, Service};
@@ -45,11 +45,7 @@ fn the_pipeline_is_flushed_although_a_request_hangs() {
     simulate(async || {
         DATABASE.start_incident(Fault::Hang);
         let error = shut_down_during_a_request().await.unwrap_err();
-<<<<<<< HEAD
         assert!(error.chain().any(|cause| cause.is::<DrainTimeout>()), "{error:#}");
-=======
-        assert!(error.to_string().starts_with("`server` did not close"), "{error:#}");
->>>>>>> closers
         assert_eq!(LOG.succeeded().len(), 1);
         Ok(())
     });
@@ -73,13 +69,8 @@ fn a_flush_that_hangs_is_reported() {
         LOG.hang_once();
         let start = sim().now();
         let error = shut_down_during_a_request().await.unwrap_err();
-<<<<<<< HEAD
-        assert!(mtaio::error::is_timed_out(error.as_ref()), "{error:#}");
-        assert!(sim().now() - start <= 10 * SECOND);
-=======
         assert!(error.to_string().contains("the stages did not close within"), "{error:#}");
-        assert!(sim().now() - start < 30 * SECOND);
->>>>>>> closers
+        assert!(sim().now() - start <= 10 * SECOND);
         Ok(())
     });
 }
