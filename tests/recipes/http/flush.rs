@@ -69,7 +69,7 @@ fn a_flush_that_hangs_is_reported() {
         LOG.hang_once();
         let start = sim().now();
         let error = shut_down_during_a_request().await.unwrap_err();
-        assert!(mtaio::error::is_timed_out(error.as_ref()), "{error:#}");
+        assert!(error.to_string().contains("the stages did not close within"), "{error:#}");
         assert!(sim().now() - start <= 10 * SECOND);
         Ok(())
     });
