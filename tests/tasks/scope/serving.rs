@@ -76,7 +76,8 @@ async fn any_early_exit_stops_the_service_and_is_reported_first<R: Runtime>(rt: 
 
         scope.serve_until(pending(), LONG).await;
         let first = format!("`feed` ended before it was told to stop: {cause}");
-        assert_eq!(texts(scope.close().await), [&first, "`writer` did not close: writer refuses"]);
+        let second = "`writer` did not close: writer refuses";
+        assert_eq!(texts(scope.close().await), [first.as_str(), second]);
         assert_eq!(journal.lines(), ["fail writer", "workers"]);
     }
 }

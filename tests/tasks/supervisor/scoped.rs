@@ -1,5 +1,7 @@
 //! A supervisor as a task of a scope, behind a server that fills its workers' queue.
 
+#![allow(clippy::unwrap_used, reason = "a test may fail")]
+
 use std::future::pending;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -37,7 +39,9 @@ async fn serve(rt: &impl Runtime, early: &[u32], late: &[u32]) -> (Result<(), St
         tasks
     });
 
-    early.iter().for_each(|&order| drop(orders.try_put(order).unwrap()));
+    for &order in early {
+        orders.try_put(order).unwrap();
+    }
     let late = late.to_vec();
     let clock = rt.clone();
     scope.add_task("server", async move |stop| {
