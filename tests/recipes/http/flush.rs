@@ -3,7 +3,7 @@
 use http::Request;
 use mtaio::RuntimeExt;
 use mtaio::pipeline::{Stage, pipeline};
-use mtaio_hyper::Client;
+use mtaio_hyper::{Client, DrainTimeout};
 
 use crate::jobs::simulated::{call, net, sim, simulate, sleep};
 use crate::support::{Fault, SECOND, Service};
@@ -45,7 +45,7 @@ fn the_pipeline_is_flushed_although_a_request_hangs() {
     simulate(async || {
         DATABASE.start_incident(Fault::Hang);
         let error = shut_down_during_a_request().await.unwrap_err();
-        assert!(error.to_string().starts_with("`server` did not close"), "{error:#}");
+        assert!(error.chain().any(|cause| cause.is::<DrainTimeout>()), "{error:#}");
         assert_eq!(LOG.succeeded().len(), 1);
         Ok(())
     });
@@ -54,7 +54,7 @@ fn the_pipeline_is_flushed_although_a_request_hangs() {
 #[test]
 fn a_slow_request_finishes_and_a_failed_flush_is_reported() {
     simulate(async || {
-        DATABASE.start_incident(Fault::Delay(5 * SECOND));
+        DATABASE.start_incident(Fault::Delay(4 * SECOND));
         LOG.start_incident(Fault::Fail);
         let error = shut_down_during_a_request().await.unwrap_err();
         assert!(format!("{error:#}").contains("log is down"), "{error:#}");
@@ -69,8 +69,8 @@ fn a_flush_that_hangs_is_reported() {
         LOG.hang_once();
         let start = sim().now();
         let error = shut_down_during_a_request().await.unwrap_err();
-        assert!(error.to_string().contains("the stages did not close within"), "{error:#}");
-        assert!(sim().now() - start < 30 * SECOND);
+        assert!(mtaio::error::is_timed_out(error.as_ref()), "{error:#}");
+        assert!(sim().now() - start <= 10 * SECOND);
         Ok(())
     });
 }

@@ -102,7 +102,7 @@ async fn a_client_that_stalls_in_its_headers_does_not_block_the_exit() {
 
     let error = finish(main()).await.unwrap_err();
     assert!(error.to_string().contains("server"), "{error}");
-    assert_eq!(start.elapsed().as_secs(), 3_608);
+    assert_eq!(start.elapsed().as_secs(), 3_604);
 }
 
 #[tokio::test(start_paused = true)]
@@ -159,7 +159,7 @@ async fn retries_after_an_overload_pay_only_what_had_timed_out() {
 }
 
 mod mtaio {
-    pub(super) use mtaio::{CancellationToken, Runtime, supervisor};
+    pub(super) use mtaio::ResourceScope;
 
     pub(super) mod cache {
         use mtaio::{ConfigError, Runtime, cache};
