@@ -8,6 +8,7 @@
 )]
 
 mod abandoned;
+mod budget;
 mod components;
 mod failures;
 mod limits;
@@ -18,5 +19,6 @@ mod order;
 mod pipelines;
 mod probe;
 mod runtime_shutdown;
+mod serving;
 mod shared;
 mod spawned;

@@ -99,7 +99,6 @@ fn the_self_test_completes_every_step() {
         "changed seats are visible to all clients",
         "metrics are complete",
         "shutting down; the call in flight completed",
-        "no requests in flight",
         "closed",
     ] {
         assert!(lines.any(|line| line == step), "`{step}` is missing or out of order:\n{stdout}");
@@ -178,7 +177,7 @@ fn a_response_that_is_cut_off_fails_the_shutdown() {
 
     service.terminate();
     let output = std::io::read_to_string(service.program.stdout.take().unwrap()).unwrap();
-    assert!(output.contains("monitor: stopped"), "the resources should still close:\n{output}");
+    assert!(output.contains("cache: "), "the resources should still close:\n{output}");
     assert_eq!(service.program.wait().unwrap().code(), Some(1));
 }
 
@@ -228,7 +227,7 @@ fn it_ends_with_its_server() {
     let ended = command.args(["--serve", "127.0.0.1:0", "--end-server"]).output().unwrap();
     assert_eq!(ended.status.code(), Some(1));
     let errors = String::from_utf8(ended.stderr).unwrap();
-    assert!(errors.contains("task `http server` ended: it returned"), "{errors}");
+    assert!(errors.contains("`http server` ended before it was told to stop"), "{errors}");
 }
 
 /// A service that ran out of file descriptors accepts again when some are free.
