@@ -81,7 +81,16 @@ async fn deploy(
         host.sleep(millis(125) * number).await;
         while host.now() < signal_at + DELAY + secs(3) {
             let request = Request::post("http://shop/orders").version(version);
-            assert_eq!(client.send(request.body(String::new())?).await?.status(), 200);
+            let request = request.body(String::new())?;
+            let response = match client.send(request.clone()).await {
+                // `ClientLayer` also resends a request that a `GOAWAY` has declined.
+                Err(error) if version == Version::HTTP_2 && error.is_unsent() => {
+                    assert!(!error.is_connect(), "{error:#}");
+                    client.send(request).await?
+                }
+                sent => sent?,
+            };
+            assert_eq!(response.status(), 200);
             host.sleep(gap).await;
         }
         anyhow::Ok(())
