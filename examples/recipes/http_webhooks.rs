@@ -1,7 +1,7 @@
 // A job that delivers webhooks, so that one customer's outage doesn't delay the other customers. It
 // needs `bytes`, `http`, `mtaio-http`, `mtaio-jobs`, `reqwest` and `serde`.
 //
-// Register `handle`, and pass a `Context` to the workers. The queue retries failed deliveries, so
+// Register `handle`, and pass a `client` to the workers. The queue retries failed deliveries, so
 // the client's retries are off. `key_by` gives each customer a circuit breaker, even if several
 // customers share a host. A healthy customer also gets at most 16 concurrent deliveries, across all
 // instances, so raise that limit for busy customers.
@@ -16,13 +16,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::Request;
 use http::request::Parts;
-use mtaio::error::is_rejected;
+use mtaio::Runtime;
 use mtaio::policy::PolicySettings;
-use mtaio::{Retryable, Runtime};
 use mtaio_http::{ClientLayer, ClientService, Convert};
-use mtaio_jobs::{Job, JobExt, JobKind, JobQueueBuilder, Jobs, Push};
+use mtaio_jobs::{GiveUp, Job, JobExt, JobKind, JobQueueBuilder, Push};
 
-const MAX_AGE: Duration = Duration::from_secs(86_400);
+const MAX_AGE: Duration = Duration::from_hours(24);
 
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Delivery {
@@ -37,42 +36,25 @@ impl JobKind for Delivery {
     fn configure(queue: JobQueueBuilder<Self>) -> JobQueueBuilder<Self> {
         queue
             .timeout(Duration::from_secs(60))
-            .snooze_when_rejected() // Waiting for an open breaker uses no attempt.
-            .max_age(MAX_AGE) // Ends that wait.
+            .wait_out_outages(MAX_AGE) // While a customer is down, its jobs keep their attempts.
             .max_running_per_group(16) // Run more workers than this, such as 64.
             .max_jobs_per_group(100_000) // One customer can't fill the queue,
             .max_dead_per_group(1_000) // not even with dead jobs.
     }
 
     fn prepare<'a>(&self, push: Push<'a, Self>) -> Push<'a, Self> {
-        // An open breaker on one instance pauses all of that customer's URLs, on all instances. If
-        // the URLs fail independently, use the URL's id as both the group and the breaker's key.
+        // A group should stand for one service. If a customer's URLs fail independently, use the
+        // URL's id as both the group and the breaker's key.
         push.group(&self.customer)
     }
 }
 
-#[derive(Clone)]
-struct Context {
-    jobs: Jobs<Self>,
-    client: Client,
-}
-
 /// The job's handler.
-async fn handle(job: Job<Delivery>, context: Context) -> Result<(), AnyError> {
+async fn handle(job: Job<Delivery>, client: Client) -> Result<(), AnyError> {
     let customer = Customer(job.customer.clone());
     let key = job.idempotency_key_with_kind(); // It stays the same across attempts.
-    let sent = deliver(&context.client, &job.url, customer, &key, job.event.clone().into()).await;
-    let Err(error) = sent else { return Ok(()) };
-
-    // The customer's breaker is open, so it would reject their other jobs too.
-    // Without the pause, the workers would take each of them every few seconds, and snooze it
-    // again. A job that has reached `max_age` must become a dead job quickly, or the jobs of a
-    // customer who never recovers would fill the queue.
-    if is_rejected(&*error) && job.age() < MAX_AGE {
-        let delay = error.retry_after().unwrap_or(Duration::from_secs(1));
-        context.jobs.queue::<Delivery>()?.group(&job.customer).pause_for(delay).await?;
-    }
-    Err(error)
+    deliver(&client, &job.url, customer, &key, job.event.clone().into()).await?;
+    Ok(())
 }
 
 type AnyError = Box<dyn Error + Send + Sync>;
@@ -101,9 +83,16 @@ async fn deliver(
     let request =
         Request::post(url).header("idempotency-key", key).extension(customer).body(event)?;
     let response = client.send(request).await?;
-    match client.failure(&response) {
-        Some(failure) => Err(failure.into()), // The queue honors `Retry-After`.
-        None if response.status().is_success() => Ok(()),
-        None => Err(response.status().to_string().into()), // Or `mtaio_jobs::GiveUp`.
+    if let Some(failure) = client.failure(&response) {
+        return Err(failure.into()); // The queue honors `Retry-After`.
+    }
+
+    let status = response.status();
+    match status.as_u16() {
+        200..300 => Ok(()),
+        // The customer refuses this event. As a plain error, that could look like an outage.
+        400 | 413 | 422 => Err(GiveUp::new(status.to_string()).into()),
+        // A wrong URL or password affects all events, and the customer may still fix it.
+        _ => Err(status.to_string().into()),
     }
 }

@@ -9,6 +9,7 @@ mod handler;
 mod handover;
 mod hook;
 mod job;
+mod outage;
 mod outcome;
 mod role;
 mod running;
@@ -47,6 +48,8 @@ pub(crate) struct Attempt {
     pub(crate) running: Arc<Running>,
     /// The number that the attempt started with.
     pub(crate) number: u32,
+    /// Empty if the job has no group, or if its queue doesn't wait out outages.
+    group: String,
     timeout: Option<Duration>,
     on_dead: Option<BoundHook>,
     /// Whether this attempt has set [`Shared::has_suspect`].
@@ -64,6 +67,7 @@ impl Attempt {
             shared: Arc::clone(shared),
             running,
             number: started.attempt,
+            group: shared.outages.as_ref().and_then(|_| started.group.clone()).unwrap_or_default(),
             timeout: None,
             on_dead: None,
             is_suspect: false,

@@ -9,6 +9,7 @@ mod durable;
 mod file;
 mod kinds;
 mod large_futures;
+mod outages;
 mod promises;
 mod queue;
 mod recipes;

@@ -2,6 +2,9 @@
 
 mod bulk;
 mod costs;
+#[path = "../../../jobs/tests/jobs/outages/sockets.rs"]
+#[allow(clippy::unwrap_used, reason = "a test may fail")]
+mod outages;
 
 use std::time::Duration;
 
@@ -25,6 +28,7 @@ on_tokio_and_smol!(
     a_replica_is_left,
     a_restart_without_data_leaves_a_queue_that_works,
     lost_keys_are_reported,
+    only_a_poison_job_dies_in_an_outage_of_its_vendor,
 );
 
 /// Syncs each write to disk before replying.
@@ -63,6 +67,13 @@ async fn run_all(on: &On, queue: &JobQueue<String>) -> Vec<String> {
     let (report, ()) = futures_util::future::join(run.until(&stop).into_future(), watch).await;
     assert!(report.error.is_none(), "{report:?}");
     ids.into_inner().expect("the lock should not be poisoned")
+}
+
+async fn only_a_poison_job_dies_in_an_outage_of_its_vendor(on: On) {
+    let server = Server::start_with(&DURABLE);
+    let store = RedisJobs::new(&on.node(&server));
+    let outage = outages::only_the_poison_job_dies(on.rt.clone(), store);
+    outage.await.expect("the jobs should wait out the outage");
 }
 
 async fn it_passes_the_suite_for_stores(on: On) {

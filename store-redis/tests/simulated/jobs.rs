@@ -5,6 +5,7 @@ mod formats;
 mod leftovers;
 mod marks;
 mod old_release;
+mod outages;
 mod plain;
 mod policies;
 mod process;

@@ -13,7 +13,7 @@ use tokio::net::TcpListener;
 recipe!("examples/recipes/http_webhooks.rs");
 
 #[tokio::test(start_paused = true)]
-async fn a_redirect_is_not_a_delivery() {
+async fn a_redirect_is_not_a_delivery_and_only_a_refused_event_is_given_up() {
     // A blocking task keeps the paused clock from skipping ahead while a socket is awaited.
     let (_running, ended) = std::sync::mpsc::channel::<()>();
     tokio::task::spawn_blocking(move || ended.recv());
@@ -34,6 +34,10 @@ async fn a_redirect_is_not_a_delivery() {
         assert!(error.to_string().contains(status), "{error}");
     }
     send("").await.unwrap();
+
+    for (status, is_final) in [("301", false), ("400", true), ("404", false), ("422", true)] {
+        assert_eq!(GiveUp::is_in(&*send(status).await.unwrap_err()), is_final, "{status}");
+    }
 }
 
 #[tokio::test(start_paused = true)]

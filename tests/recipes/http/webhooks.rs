@@ -4,6 +4,7 @@ use std::cell::Cell;
 
 use futures::StreamExt;
 use mtaio::{RuntimeExt, Task};
+use mtaio_jobs::Jobs;
 use mtaio_jobs::admin::Admin;
 use mtaio_test::canary::{CANARY, Search};
 use tower::ServiceExt;
@@ -21,23 +22,23 @@ const HEALTHY: Service = Service("https://hooks.example/healthy");
 thread_local!(static STARTS: Cell<u32> = const { Cell::new(0) });
 
 /// Counts the attempts, and records each event that is delivered, if it is a number.
-async fn observed(job: Job<Delivery>, context: Context) -> Result<(), AnyError> {
+async fn observed(job: Job<Delivery>, client: Client) -> Result<(), AnyError> {
     STARTS.set(STARTS.get() + 1);
     let item = job.event.parse();
-    handle(job, context).await?;
+    handle(job, client).await?;
     item.into_iter().for_each(|item| tenants::record(&sim(), item));
     Ok(())
 }
 
-fn jobs() -> anyhow::Result<Jobs<Context>> {
+fn jobs() -> anyhow::Result<Jobs<Client>> {
     Ok(Jobs::builder(&sim(), store()).register(observed).build()?)
 }
 
-fn start() -> anyhow::Result<(Jobs<Context>, Task<()>)> {
+fn start() -> anyhow::Result<(Jobs<Client>, Task<()>)> {
     let jobs = jobs()?;
-    let context = Context { jobs: jobs.clone(), client: client(&sim()).unwrap() };
+    let client = client(&sim()).unwrap();
     let pool = jobs.clone();
-    Ok((jobs, sim().spawn(async move { drop(pool.workers(64, context).await) })))
+    Ok((jobs, sim().spawn(async move { drop(pool.workers(64, client).await) })))
 }
 
 /// The customer is the URL without its query.
@@ -61,7 +62,8 @@ fn the_backlog_of_a_customer_who_is_down_stays_in_the_queue_and_delays_no_other(
             let traffic = Traffic { per_second: 1, seconds: 90, tenant_of: |_| 1 };
             let Outcome { others, .. } = deliver_all(&queue, traffic, Condition::Healthy).await?;
             let starts = STARTS.get() - 90;
-            assert!(starts < 1_000, "{starts} starts with {fault:?}");
+            assert!(starts < 90 * 350, "{starts} starts with {fault:?}");
+            assert!(BROKEN.called().len() < 200, "the breaker should spare the customer");
             assert!(others.missing == 0 && others.longest < SECOND, "{fault:?}: {others:?}");
 
             BROKEN.recover();
@@ -73,7 +75,7 @@ fn the_backlog_of_a_customer_who_is_down_stays_in_the_queue_and_delays_no_other(
 }
 
 #[test]
-fn jobs_that_have_reached_their_max_age_die_without_a_pause_and_block_only_their_customer() {
+fn jobs_that_have_reached_their_max_age_die_quickly_and_block_only_their_customer() {
     simulate(async || {
         let queue = jobs()?;
         for _ in 0..1_500 {
@@ -115,7 +117,7 @@ fn no_event_is_lost_and_the_others_wait_only_for_their_own_throttle() {
 
 /// Returns the outcome a second after the last push.
 async fn deliver_all(
-    queue: &Jobs<Context>,
+    queue: &Jobs<Client>,
     traffic: Traffic,
     condition: Condition,
 ) -> anyhow::Result<Outcome> {
@@ -148,6 +150,28 @@ fn an_outage_affects_one_customer_who_gets_every_event_afterwards() {
         }
         Ok(())
     });
+}
+
+#[test]
+fn after_a_long_outage_no_event_is_dead_and_all_arrive_within_30_s() {
+    for (outage, events) in [(HOUR, 20), (8 * HOUR, 3)] {
+        simulate(async || {
+            let (queue, _workers) = start()?;
+            BROKEN.reset();
+            queue.push(&event_for(BROKEN)).await?;
+            sleep(SECOND).await;
+
+            BROKEN.start_incident(Fault::Fail);
+            for _ in 0..events {
+                queue.push(&event_for(BROKEN)).await?;
+            }
+            sleep(outage).await;
+            BROKEN.recover();
+            sleep(30 * SECOND).await;
+            assert_eq!(BROKEN.succeeded().len(), 1 + events, "{outage:?}");
+            Ok(())
+        });
+    }
 }
 
 #[test]

@@ -5,6 +5,7 @@
 //! reading, so it ends when the last page is closed.
 
 mod cache;
+mod outages;
 mod report;
 mod tally;
 

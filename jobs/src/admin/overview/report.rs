@@ -129,6 +129,8 @@ impl Snapshot<'_> {
         value["longest_running"] = json!(self.longest_running());
         value["failing"] = self.shares().values().any(Share::is_recent).into();
         value["delay_reasons"] = json!(self.delay_reasons());
+        let delayed = self.lists.get(&Source::Delayed).and_then(Option::as_ref);
+        value["outages"] = json!(delayed.map(|tally| tally.outages.to_json()));
         value["bulk"] = self.bulk.clone();
         value["scan"] = json!({
             "ago": seconds(tallies().map(|tally| self.age(tally)).max()),

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use mtaio_runtime::{Instant, Runtime};
 
+use super::outages::Outages;
 use crate::admin::json::delay_reason_name;
 use crate::admin::reply::{Failure, within};
 use crate::queue::Shared;
@@ -92,6 +93,7 @@ pub(super) struct Tally {
     /// How many failed jobs didn't fit into `errors`.
     pub(super) others: usize,
     pub(super) delay_reasons: BTreeMap<&'static str, usize>,
+    pub(super) outages: Outages,
     pub(super) longest_running: Option<Running>,
 }
 
@@ -124,10 +126,12 @@ impl Tally {
             errors: BTreeMap::new(),
             others: 0,
             delay_reasons: BTreeMap::new(),
+            outages: Outages::default(),
             longest_running: None,
         };
         tally.failure = within(queue, READ_TIMEOUT, tally.scan(queue, list)).await.err();
         tally.trim();
+        tally.outages.trim();
         tally
     }
 
@@ -160,6 +164,7 @@ impl Tally {
             if job.delay_reason != Some(DelayReason::AwaitingRetry) {
                 return;
             }
+            self.outages.count(&job);
         }
 
         let example = job.last_error.unwrap_or_default();

@@ -88,6 +88,29 @@ function snoozedNote(queues) {
   return links.length > 0 && note('Snoozed jobs don’t count as errors: ', joined(links));
 }
 
+/** The groups whose jobs `wait_out_outages` has postponed. Returns `null` if there are none. */
+function outagesSection({ data = [] }) {
+  const queues = data.filter(queue => isInView(queue) && queue.outages != null);
+  const groups = queues.flatMap(queue => queue.outages.groups.map(group => ({ ...group, queue })))
+    .filter(group => view.group == null || group.name === view.group);
+  if (groups.length === 0) return null;
+
+  const others = view.group == null ? sum(queues, queue => queue.outages.others) : 0;
+  const name = ({ queue, name, example_id, example }) => [
+    link({ ...openQueue(queue.name), group: name }, [label(queue.name), name != null && [' › ', label(name)]]),
+    reason([create('span', { class: 'bad' }, printable(example)), ' ',
+      create('span', { class: 'muted' }, 'in ', link({ ...openQueue(queue.name), job: example_id }, label(example_id)))]),
+  ];
+  const jobs = ({ queue, name, awaiting_retry }) => link(
+    { ...openQueue(queue.name, 'delayed'), group: name, delay_reason: 'awaiting_retry' },
+    formatCount(awaiting_retry) + (queue.scan.truncated ? '+' : ''));
+  return [
+    heading('Waiting out an outage'),
+    table([{ title: 'Group', cell: name }, { title: 'Jobs', cell: jobs }], groups, group => JSON.stringify([group.queue.name, group.name])),
+    note(others > 0 && `Not shown: ${plural(others, 'group')}. `, 'These jobs keep their attempts, and resume by themselves.'),
+  ];
+}
+
 function failuresSection(overview) {
   if (!overview.data) return [heading('Errors'), placeholder(overview)];
   const errors = failuresOf(overview.data);

@@ -29,6 +29,7 @@ mod slow_in_a_browser;
 mod status;
 mod stores;
 mod views;
+mod waiting_groups;
 
 use std::time::Duration;
 

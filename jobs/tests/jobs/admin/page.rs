@@ -20,7 +20,7 @@ use super::server::serve;
 use super::stores::UNREACHABLE;
 use super::{
     HOUR, ODD_NAMES, access, admin_of, encode, moving_rows, navigation, providers, questions,
-    queue, removals, searches, shop, status, views,
+    queue, removals, searches, shop, status, views, waiting_groups,
 };
 
 const MARKUP: &str = "<b>bold</b></script><img src=x onerror=\"window.injected=1\">";
@@ -66,6 +66,7 @@ fn the_page_has_no_surprises_in_a_browser() {
     navigation::going_back_closes_the_question(&mut browser);
     navigation::every_button_fits_a_small_phone(&mut browser);
     navigation::a_schedule_counts_down(&mut browser);
+    waiting_groups::the_page_says_who_waits_and_why(&mut browser);
     assert_eq!(browser.take_errors(), [""; 0]);
     access::a_failed_login_shows_a_sentence(&mut browser);
 }

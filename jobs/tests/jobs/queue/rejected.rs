@@ -15,6 +15,11 @@ fn invalid_settings_and_options_name_the_field_and_the_range() {
         for (builder, expected) in [
             (new().timeout(secs(0)), "`timeout`: 0s, expected more than zero"),
             (new().max_age(secs(0)), "`max_age`: 0s, expected more than zero"),
+            (new().wait_out_outages(secs(0)), "`max_age`: 0s, expected more than zero"),
+            (
+                new().wait_out_outages(secs(1)).max_attempts(1),
+                "`max_attempts`: 1, expected 2 or more with `wait_out_outages`",
+            ),
             (new().max_result_size(0), "`max_result_size`: 0, expected 1 or more"),
             (
                 new().max_result_bytes(9),

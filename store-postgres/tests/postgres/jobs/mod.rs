@@ -21,6 +21,7 @@ mod limits;
 mod matrix;
 mod older_versions;
 mod operations;
+mod outages;
 #[cfg(feature = "tracing")]
 mod passwords;
 mod push_all_in;
