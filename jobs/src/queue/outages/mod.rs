@@ -1,4 +1,4 @@
-//! What this instance knows about the outages of a queue's groups. Nothing of it is stored.
+//! Tracks the outages of a queue's groups, in the memory of this instance.
 
 mod recent;
 mod rules;

@@ -22,7 +22,7 @@ const SLOT: Duration = Duration::from_millis(5);
 /// From this delay on, jobs are due at whole seconds, so that one call to the store takes many.
 const MIN_ROUNDED_DELAY: Duration = Duration::from_secs(2);
 
-/// What one instance knows about one group.
+/// The state of one group on one instance.
 #[derive(Default)]
 pub(super) struct Health {
     /// Whether the group has had a success since the last error that used an attempt.

@@ -1,7 +1,7 @@
 //! The groups that wait out an outage.
 
 use mtaio::time::Backoff;
-use mtaio_jobs::{Job, JobExt, JobQueue, MemoryStore, RetryAfter};
+use mtaio_jobs::{Job, JobQueue, MemoryStore, RetryAfter};
 use mtaio_runtime::Runtime;
 use mtaio_sim::Sim;
 use mtaio_smol::Smol;
