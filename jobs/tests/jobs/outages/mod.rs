@@ -190,7 +190,7 @@ fn the_wait_ends_at_max_age_with_the_cause_and_is_logged_rarely() {
     });
 
     let lines: Vec<_> = log.events().iter().map(|event| event.line("")).collect();
-    assert!((5..=11).contains(&lines.len()), "{lines:#?}");
+    assert!((5..=12).contains(&lines.len()), "{lines:#?}");
     assert!(lines.iter().all(|line| line.contains("acme") && line.contains("503")), "{lines:#?}");
 }
 

@@ -115,7 +115,7 @@ pub(crate) async fn only_the_poison_job_dies<R: Runtime>(
     .await?;
     until(&rt, "the healthy jobs are done", is_empty).await?;
 
-    let _broken = start(builder.build(&rt, store)?, nowhere.address, nowhere.address);
+    let broken = start(builder.build(&rt, store)?, nowhere.address, nowhere.address);
     vendor.is_down.store(true, Ordering::SeqCst);
     let successes_before = successes.load(Ordering::SeqCst);
     for job in 0..JOBS {
@@ -137,6 +137,8 @@ pub(crate) async fn only_the_poison_job_dies<R: Runtime>(
     })
     .await?;
 
+    // It could win the same job many times in a row, which would prolong the test.
+    drop(broken);
     vendor.is_down.store(false, Ordering::SeqCst);
     until(&rt, "the backlog is done", is_empty).await?;
     assert_eq!(successes.load(Ordering::SeqCst) - successes_before, u32::from(JOBS) + 1);
