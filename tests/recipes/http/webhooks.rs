@@ -191,7 +191,7 @@ fn retry_after_is_honored_for_up_to_an_hour() {
 }
 
 #[test]
-fn events_that_always_fail_do_not_hold_up_the_other_events_of_their_customer() {
+fn events_that_always_fail_delay_the_other_events_of_their_customer_by_minutes_at_most() {
     simulate(async || {
         let (queue, _workers) = start()?;
         let bad = Service("https://hooks.example/healthy?bad");
@@ -203,8 +203,11 @@ fn events_that_always_fail_do_not_hold_up_the_other_events_of_their_customer() {
         for sent in 1..=20 {
             queue.push(&event_for(HEALTHY)).await?;
             sleep(MINUTE).await;
-            assert_eq!(HEALTHY.succeeded().len(), sent);
+            // The bad events open the breaker, and compete for its probes.
+            assert!(HEALTHY.succeeded().len() + 6 >= sent);
         }
+        sleep(6 * MINUTE).await;
+        assert_eq!(HEALTHY.succeeded().len(), 20);
         assert!(bad.called().len() > 10, "the bad events should have been retried");
         Ok(())
     });
@@ -247,7 +250,8 @@ fn the_url_of_a_failed_delivery_is_neither_logged_nor_stored() {
         for (id, password) in [("refused", CANARY.to_owned()), ("invalid", format!("{CANARY}/pw"))]
         {
             let url = format!("http://hook:{password}@hooks.example/{CANARY}?token={CANARY}");
-            queue.push(&Delivery { url, ..event_for(HEALTHY) }).id(id).await?;
+            let event = Delivery { url, customer: id.to_owned(), ..event_for(HEALTHY) };
+            queue.push(&event).id(id).await?;
             sleep(MINUTE).await;
 
             let request = Request::get(format!("/queues/webhooks/jobs/{id}")).body(())?;
