@@ -13,8 +13,9 @@ use super::listener::Listeners;
 use super::order::{Kind, check_order, misplaced, repeated};
 use super::retry::{DynClassify, RetryBudgetBuilder};
 use super::settings::PolicySettings;
-use super::stages::{Reload, Shared, Stages};
+use super::stages::{Inspect, Reload, Shared, Stages};
 use crate::config::{ConfigError, check_period};
+use crate::limit::LearnedRate;
 use crate::time::OrphanWarning;
 
 /// The stages that a builder has been given so far.
@@ -22,6 +23,7 @@ pub(super) struct Draft<E> {
     rt: DynRuntime,
     pub(super) listeners: Listeners,
     pub(super) classify: Option<Arc<DynClassify<E>>>,
+    inspect: Option<Inspect<E>>,
     pub(super) breaker: Option<(CircuitBreaker, IsFailure<E>)>,
     /// The stages that were added one by one.
     pub(super) stages: Stages,
@@ -43,6 +45,7 @@ impl<E: 'static> Draft<E> {
             rt,
             listeners: Listeners::default(),
             classify: None,
+            inspect: None,
             breaker: None,
             stages: Stages::default(),
             settings: None,
@@ -95,6 +98,13 @@ impl<E: 'static> Draft<E> {
         self.unplaced.push(stage);
     }
 
+    pub(super) fn add_adaptive_rate(&mut self, inspect: Inspect<E>) {
+        if self.inspect.replace(inspect).is_some() {
+            self.record(Err(repeated("adaptive_rate")));
+        }
+        self.stages.adaptive_rate = Some(LearnedRate::new(&self.rt));
+    }
+
     pub(super) fn add_idle_timeout(&mut self, limit: Duration) {
         let is_first = self.idle_timeout.replace(limit).is_none();
         self.record(if is_first {
@@ -121,22 +131,44 @@ impl<E: 'static> Draft<E> {
         self.place_outside(Kind::Timeout);
         let warning = OrphanWarning::default();
         let breaker = self.breaker_stage(&warning);
-        let Self { rt, listeners, classify, mut stages, settings, idle_timeout, places, .. } = self;
+        let Self {
+            rt,
+            listeners,
+            classify,
+            inspect,
+            mut stages,
+            settings,
+            idle_timeout,
+            places,
+            ..
+        } = self;
 
         stages.retry = stages.retry.map(|retry| retry.with(|(), own| ((), own.before(&listeners))));
         let reload = settings.map(|settings| {
             let budget = RetryBudgetBuilder(settings.budget.unwrap_or_default()).build_valid();
             Reload::new(settings, mem::take(&mut stages), budget)
         });
-        let first =
-            reload.as_ref().map_or(stages.finish(), |it| it.stages(&it.settings(), &listeners));
+        let first = reload
+            .as_ref()
+            .map_or(stages.finish(), |it| it.stages(&rt, &it.settings(), &listeners));
 
         let idle_timeout = idle_timeout.map(|limit| {
             let policy = Some((listeners.clone(), warning.clone()));
             IdleTimeout { rt: rt.clone(), limit, policy }
         });
         let limits = Limits::new(places);
-        Shared { rt, listeners, warning, classify, limits, breaker, idle_timeout, first, reload }
+        Shared {
+            rt,
+            listeners,
+            warning,
+            classify,
+            inspect,
+            limits,
+            breaker,
+            idle_timeout,
+            first,
+            reload,
+        }
     }
 
     /// Returns the breaker that was added, or else the one that the settings can enable.

@@ -1,9 +1,10 @@
 //! The stages of a policy, and their hot reload.
 
+use std::error::Error;
 use std::mem;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 use mtaio_runtime::{DynRuntime, Runtime};
@@ -14,9 +15,10 @@ use super::holds::IdleTimeout;
 use super::limits::Limits;
 use super::listener::Listeners;
 use super::order::{Kind, Times};
-use super::retry::{DynClassify, Retry, RetryBudget};
+use super::retry::{DynClassify, Retry, RetryBudget, UnlessPermanent, throttled_for};
 use super::settings::PolicySettings;
 use crate::config::{ConfigError, check};
+use crate::limit::{LearnedRate, Rate};
 use crate::sync::lock;
 use crate::time::OrphanWarning;
 
@@ -28,6 +30,8 @@ pub(super) struct Shared<E> {
     pub(super) warning: OrphanWarning,
     /// The classifier of the retry, or of the settings.
     pub(super) classify: Option<Arc<DynClassify<E>>>,
+    /// Lets an adaptive rate read errors without a classifier.
+    pub(super) inspect: Option<Inspect<E>>,
     pub(super) limits: Limits<E>,
     /// A policy from settings keeps its breaker while they disable it, so that its counts survive.
     pub(super) breaker: Option<BreakerStage<E>>,
@@ -38,6 +42,9 @@ pub(super) struct Shared<E> {
     /// `Some` if the policy was built from settings.
     pub(super) reload: Option<Reload>,
 }
+
+/// Views the error of a call as a `dyn Error`.
+pub(super) type Inspect<E> = fn(&E) -> &(dyn Error + 'static);
 
 // A panic in a call or a listener leaves no stage in an inconsistent state.
 impl<E> UnwindSafe for Shared<E> {}
@@ -50,6 +57,7 @@ pub(super) struct Stages {
     pub(super) retry: Option<Retry<(), Listeners>>,
     pub(super) hedge: Option<Hedge>,
     pub(super) has_breaker: bool,
+    pub(super) adaptive_rate: Option<LearnedRate>,
     pub(super) timeout: Option<Duration>,
     /// The deadline, if an attempt can run for half of it. Only such an attempt counts as a failure
     /// for missing the deadline, so otherwise a breaker needn't read the clock.
@@ -69,6 +77,16 @@ impl Stages {
         Self { reachable_deadline: self.deadline.filter(is_reachable), ..self }
     }
 
+    /// Whether the adaptive rate is holding calls back, which a new policy wouldn't do.
+    pub(super) fn is_recovering(&self) -> bool {
+        self.adaptive_rate.as_ref().is_some_and(LearnedRate::is_recovering)
+    }
+
+    /// Returns the adaptive rate, once it limits calls.
+    pub(super) fn learned_rate(&self) -> Option<Rate> {
+        self.adaptive_rate.as_ref()?.rate()
+    }
+
     /// Returns the budget of the retry, or else of the hedge.
     #[cfg(feature = "monitor")]
     pub(super) fn budget(&self) -> Option<&RetryBudget> {
@@ -82,6 +100,8 @@ pub(super) struct Reload {
     /// The stages that were added beside the settings, which must leave them off.
     fixed: Stages,
     budget: RetryBudget,
+    /// Created when the settings first enable it, and kept while they disable it.
+    adaptive_rate: OnceLock<LearnedRate>,
     has_changed: AtomicBool,
     current: Mutex<Current>,
 }
@@ -95,7 +115,13 @@ struct Current {
 impl Reload {
     pub(super) const fn new(settings: PolicySettings, fixed: Stages, budget: RetryBudget) -> Self {
         let current = Mutex::new(Current { settings, stages: None });
-        Self { fixed, budget, has_changed: AtomicBool::new(false), current }
+        Self {
+            fixed,
+            budget,
+            adaptive_rate: OnceLock::new(),
+            has_changed: AtomicBool::new(false),
+            current,
+        }
     }
 
     pub(super) fn settings(&self) -> PolicySettings {
@@ -108,13 +134,24 @@ impl Reload {
     }
 
     /// Returns the stages of valid `settings`, together with the fixed ones.
-    pub(super) fn stages(&self, settings: &PolicySettings, listeners: &Listeners) -> Stages {
+    pub(super) fn stages(
+        &self,
+        rt: &DynRuntime,
+        settings: &PolicySettings,
+        listeners: &Listeners,
+    ) -> Stages {
+        let adaptive_rate = || self.adaptive_rate.get_or_init(|| LearnedRate::new(rt)).clone();
         let (retry, hedge) = settings.repeats(settings.budget.map(|_| &self.budget));
         Stages {
             deadline: settings.deadline.or(self.fixed.deadline),
             retry: retry.map(|retry| retry.with(|(), ()| ((), listeners.clone()))),
             hedge,
             has_breaker: settings.breaker.is_some() || self.fixed.has_breaker,
+            adaptive_rate: self
+                .fixed
+                .adaptive_rate
+                .clone()
+                .or_else(|| settings.adaptive_rate.then(adaptive_rate)),
             timeout: settings.timeout.or(self.fixed.timeout),
             reachable_deadline: None,
         }
@@ -154,6 +191,20 @@ impl<E> Shared<E> {
         self.breaker.as_ref().filter(|_| self.with_stages(|stages| stages.has_breaker))
     }
 
+    /// Returns the requested delay, which may be zero, if `error` means that the call was throttled.
+    pub(super) fn throttled_for(&self, error: &E) -> Option<Duration> {
+        let classified = self.classify.as_ref().and_then(|classify| classify.throttled_for(error));
+        classified.or_else(|| throttled_for(self.inspect?(error)))
+    }
+
+    /// Returns whether `error` is a failure of the service, rather than its response to the call.
+    pub(super) fn is_outage(&self, error: &E) -> bool {
+        match &self.classify {
+            Some(classify) => classify.is_outage(error),
+            None => self.inspect.is_none_or(|view| UnlessPermanent::blames_service(view(error))),
+        }
+    }
+
     /// Returns the stages that `settings` would give this policy.
     pub(super) fn prepare(
         &self,
@@ -166,7 +217,7 @@ impl<E> Shared<E> {
         };
         reload.check_beside(settings)?;
 
-        let stages = reload.stages(settings, &self.listeners);
+        let stages = reload.stages(&self.rt, settings, &self.listeners);
         stages.check()?;
         self.limits.check(stages.retry.is_some())?;
         Ok((reload, stages))

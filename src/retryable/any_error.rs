@@ -41,6 +41,10 @@ impl Retryable for dyn Error {
     fn is_service_at_fault(&self) -> Option<bool> {
         verdict(self)?.is_service_at_fault
     }
+
+    fn is_throttled(&self) -> bool {
+        verdict(self).is_some_and(|verdict| verdict.is_throttled)
+    }
 }
 
 retryable_as! {

@@ -93,7 +93,7 @@ merge! {
         policies, rate_limits, window_limits, concurrency_limits, resource_limits,
         adaptive_rate_limits, adaptive_concurrency_limits, caches, layered_caches
     };
-    PolicySettings { deadline, timeout } nests { retry, budget, hedge, breaker };
+    PolicySettings { deadline, adaptive_rate, timeout } nests { retry, budget, hedge, breaker };
     RetrySettings {
         max_attempts, first_delay, factor, max_delay, jitter, max_retry_after, spread_retry_after,
         idempotent

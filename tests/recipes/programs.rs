@@ -109,7 +109,6 @@ program!(limit_per_host);
 program!(limit_urgent_calls);
 program!(limit_tenant_turns);
 program!(limit_vendor_quota);
-program!(limit_retry_after);
 program!(limit_adaptive);
 program!(limit_shared, "no_run");
 program!(lease_leader_election, "no_run");

@@ -19,6 +19,7 @@ pub const LATE_METRICS: &[(&str, &str)] = &[
     ("mtaio_pipeline_stage_mean_seconds", "Mean time per call, last run."),
     ("mtaio_pipeline_stage_oldest_call_seconds", "Age of the oldest running call."),
     ("mtaio_pipeline_stage_taken_total", "Items that the stage started."),
+    ("mtaio_policy_adaptive_rate", "Calls per second that the policy allows."),
     ("mtaio_progress_done", "Items so far."),
     ("mtaio_progress_expected", "Total items."),
     ("mtaio_progress_finished", "1 once finished."),

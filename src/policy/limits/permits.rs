@@ -3,16 +3,17 @@
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
+use futures_util::TryFutureExt;
 use mtaio_runtime::Ambient;
 use smallvec::SmallVec;
 
 use super::erased::{Exit, Permit, Wait};
 use super::stage::{LimitStage, Limits, Place, Role};
-use crate::limit::{AcquireError, Outcome};
+use crate::limit::{AcquireError, LearnedRate, Outcome};
 use crate::policy::cost::CallCost;
 use crate::policy::error::PolicyError;
 use crate::policy::holds::Handover;
-use crate::policy::progress::{Progress, Reports};
+use crate::policy::progress::{Progress, Queued, Reports};
 
 /// The parts of a call that its limiters need.
 pub(in crate::policy) struct Admission<'a, E> {
@@ -76,6 +77,24 @@ impl<'a> Permits<'a> {
             }
         }
         Poll::Ready(Ok(()))
+    }
+
+    /// Waits for the adaptive rate, which comes after all limiters and has no permit.
+    pub(in crate::policy) fn poll_pace(
+        &mut self,
+        cx: &mut Context<'_>,
+        rate: &LearnedRate,
+    ) -> Poll<Result<(), AcquireError>> {
+        if self.wait.is_none() && rate.try_acquire() {
+            return Poll::Ready(Ok(()));
+        }
+
+        let wait = self
+            .wait
+            .get_or_insert_with(|| Box::pin(Queued::new(rate.acquire()).map_ok(|()| Permit::None)));
+        let admitted = ready!(wait.as_mut().poll(cx));
+        self.wait = None;
+        Poll::Ready(admitted.map(drop))
     }
 
     /// Records a poll of the stages inside `place` that began at `before`. If the call has ended,

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use mtaio_runtime::{DynRuntime, Instant, Runtime};
 
+use crate::limit::AcquireError;
 use crate::policy::attempt::Attempt;
 use crate::policy::context::CallContext;
 use crate::policy::cost::CallCost;
@@ -74,10 +75,14 @@ impl<'a, E> Call<'a, '_, E> {
     ) -> Polled<E> {
         let Self { policy, context, cost, .. } = *self;
         let admission = Admission { limits: &policy.limits, cost, handover: context.handover };
-        permits.poll_enter(cx, place, &admission).map_err(|error| {
-            self.report(PolicyEvent::Limited);
-            Box::new(PolicyError::Limited(error))
-        })
+        permits.poll_enter(cx, place, &admission).map_err(|error| self.limited(error))
+    }
+
+    /// Reports that a limiter has rejected the call, and returns its error.
+    #[cold]
+    pub(super) fn limited(&self, error: AcquireError) -> Box<PolicyError<E>> {
+        self.report(PolicyEvent::Limited);
+        Box::new(PolicyError::Limited(error))
     }
 
     /// Waits until `limit` after `began`, or until the current deadline if that is earlier.

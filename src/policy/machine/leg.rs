@@ -1,13 +1,16 @@
-//! The stages inside a hedge: limiters, the breaker, more limiters and the timeout.
+//! The stages inside a hedge: limiters, the breaker, more limiters, the adaptive rate and the
+//! timeout.
 
 use std::task::{Context, Poll, ready};
 
-use mtaio_runtime::Instant;
+use mtaio_runtime::{Instant, Runtime};
 
 use super::call::{Call, Polled, Timer, clear};
 use crate::contain::{contain, discard};
+use crate::limit::LearnedRate;
 use crate::policy::attempt::Attempt;
 use crate::policy::breaker::Admitted;
+use crate::policy::error::PolicyError;
 use crate::policy::limits::Permits;
 use crate::policy::order::Kind;
 use crate::policy::progress::{Progress, Reports};
@@ -18,6 +21,8 @@ pub(super) struct Leg<'a> {
     /// The position among the legs of its attempt, from 0.
     index: usize,
     admitted: Option<Admitted<'a>>,
+    /// When the adaptive rate admitted the call.
+    sent: Option<Instant>,
     /// When the function first waited, if it has a timeout.
     began: Instant,
     /// The function's progress since then.
@@ -28,7 +33,14 @@ pub(super) struct Leg<'a> {
 impl<'a> Leg<'a> {
     #[inline]
     pub(super) const fn new(index: usize) -> Self {
-        Self { index, admitted: None, began: Instant::ZERO, progress: Progress::NONE, timer: None }
+        Self {
+            index,
+            admitted: None,
+            sent: None,
+            began: Instant::ZERO,
+            progress: Progress::NONE,
+            timer: None,
+        }
     }
 
     /// Returns when the timeout started, if it has.
@@ -61,6 +73,7 @@ impl<'a> Leg<'a> {
         let limits = &call.policy.limits;
         call.function.cancel(self.index);
         self.timer = None;
+        self.sent = None;
         permits.cancel(limits.outside(Kind::Timeout));
         self.admitted = None;
         permits.cancel(limits.outside(Kind::Breaker));
@@ -98,9 +111,10 @@ impl<'a> Leg<'a> {
         }
 
         let place = call.policy.limits.occupied(Kind::Timeout);
-        let polled = match call.poll_admit(cx, permits, place) {
-            None => self.poll_timeout(cx, call, attempt, before),
-            Some(polled) => polled,
+        let polled = match (call.poll_admit(cx, permits, place), &call.stages.adaptive_rate) {
+            (None, None) => self.poll_timeout(cx, call, attempt, before),
+            (None, Some(rate)) => self.poll_paced(cx, call, permits, attempt, before, rate),
+            (Some(polled), _) => polled,
         };
         place.inspect(|place| permits.after_poll(place, before, &polled));
 
@@ -112,6 +126,44 @@ impl<'a> Leg<'a> {
             }
         }
         polled
+    }
+
+    /// Waits for the adaptive rate, makes the call, and reports its response to the rate.
+    #[inline(never)]
+    fn poll_paced<E>(
+        &mut self,
+        cx: &mut Context<'_>,
+        call: &mut Call<'a, '_, E>,
+        permits: &mut Permits<'a>,
+        attempt: Attempt,
+        before: Reports,
+        rate: &LearnedRate,
+    ) -> Polled<E> {
+        let sent = match self.sent {
+            Some(sent) => sent,
+            None => {
+                ready!(permits.poll_pace(cx, rate)).map_err(|error| call.limited(error))?;
+                *self.sent.insert(call.policy.rt.now())
+            }
+        };
+
+        let result = ready!(self.poll_timeout(cx, call, attempt, before));
+        self.sent = None;
+
+        match result.as_ref().map_err(|error| &**error) {
+            Ok(()) => rate.served(),
+            Err(PolicyError::Failed(error)) => {
+                if let Some(delay) = call.policy.throttled_for(error) {
+                    rate.throttled(sent, delay);
+                    self.admitted.iter_mut().for_each(Admitted::mark_throttled);
+                } else if !call.policy.is_outage(error) {
+                    // An error such as a 404 has used the quota too.
+                    rate.served();
+                }
+            }
+            Err(_) => {}
+        }
+        Poll::Ready(result)
     }
 
     #[inline(always)]

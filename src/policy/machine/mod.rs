@@ -9,7 +9,7 @@
 //! | `run.rs` | the call's future, which alone depends on the types of the function and its value |
 //! | `outer.rs` | limiters, the deadline, more limiters and the retry |
 //! | `attempt.rs` | limiters and the hedge |
-//! | `leg.rs` | limiters, the breaker, limiters, the timeout and the function |
+//! | `leg.rs` | limiters, the breaker, limiters, the adaptive rate, the timeout and the function |
 //!
 //! An attempt has one *leg*, and a hedge adds more. `call.rs` holds what all legs of a call share.
 

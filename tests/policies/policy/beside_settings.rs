@@ -14,6 +14,7 @@ const NO_STAGES: PolicySettings = PolicySettings {
     budget: None,
     hedge: None,
     breaker: None,
+    adaptive_rate: false,
     timeout: None,
 };
 

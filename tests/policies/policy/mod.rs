@@ -8,6 +8,7 @@
     reason = "a test may fail, and is no library"
 )]
 
+mod adaptive_rate;
 mod allocations;
 mod batcher;
 mod beside_settings;

@@ -10,7 +10,7 @@ use mtaio::limit::{
     AdaptiveConcurrencySettings, AdaptiveRateLimiter, AdaptiveRateSettings, ConcurrencySettings,
     Rate, RateSettings, ResourceSettings,
 };
-use mtaio::policy::{Always, Policy, PolicySettings, RetrySettings};
+use mtaio::policy::{Always, Policy, PolicySettings, RetrySettings, Verdict};
 use mtaio::settings::{Reload, WindowSettings};
 use mtaio::{Runtime, RuntimeExt, TtlCache};
 use mtaio_test::{in_virtual_time, ms};
@@ -24,6 +24,7 @@ in_virtual_time!(
     checks_that_start_after_an_edit_keep_them_too,
     a_check_undoes_an_edit_that_only_a_manual_reload_saw,
     a_policy_keeps_what_was_applied_to_it,
+    an_edit_switches_the_adaptive_rate,
     a_conflict_with_code_rejects_the_edit_until_it_is_resolved,
     every_kind_of_component_keeps_its_other_fields,
 );
@@ -127,6 +128,18 @@ async fn a_policy_keeps_what_was_applied_to_it<R: Runtime>(rt: R) {
         service.write(&text(edit));
         assert!(service.file.reload(&[("mails", &policy)]).unwrap());
         assert_eq!(hang(&rt, &policy).await, (attempts, attempts.into()));
+    }
+}
+
+async fn an_edit_switches_the_adaptive_rate<R: Runtime>(rt: R) {
+    let service = Service::new(&policies(json!({})));
+    let policy = Policy::standard(&rt, |(): &()| Verdict::After(Duration::ZERO));
+
+    for is_on in [true, false] {
+        service.write(&policies(json!({ "adaptive_rate": is_on })));
+        assert!(service.file.reload(&[("mails", &policy)]).unwrap());
+        policy.run(async |_| Err::<(), _>(())).await.unwrap_err();
+        assert_eq!(policy.adaptive_rate().is_some(), is_on);
     }
 }
 

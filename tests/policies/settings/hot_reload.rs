@@ -89,6 +89,7 @@ fn any_policy<R: Runtime>(rt: &R) -> PolicySettings {
         budget: one_of_two().then(BudgetSettings::default),
         hedge: one_of_two().then_some(hedge),
         breaker: one_of_two().then(|| any_breaker(rt)),
+        adaptive_rate: one_of_two(),
         timeout: one_of_two().then_some(LONG / 2),
     }
 }

@@ -1,4 +1,4 @@
-//! The guide's recipe for `pause_on_retry_after`, whose limiter has a `max_wait`.
+//! `pause_on_retry_after` with a limiter that has a `max_wait`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
