@@ -2,8 +2,6 @@
 // item's price from a cache, and the cache calls a flaky supplier under a policy. It needs
 // `mtaio-sim` and `mtaio-smol`.
 
-use std::sync::Arc;
-
 use mtaio::error::FlattenErr;
 use mtaio::pipeline::pipeline;
 use mtaio::policy::{Attempt, Policy, UnlessPermanent};
