@@ -45,7 +45,7 @@ struct Limits {
     max_pending: usize,
 }
 
-/// What the stages share.
+/// The state that the stages share.
 #[derive(Clone)]
 struct Gateway {
     rt: DynRuntime,

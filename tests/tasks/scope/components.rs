@@ -1,6 +1,6 @@
 //! Each of our components takes one `add`, closes in time, and reports exactly what it has lost.
 
-use std::future::{pending, poll_fn};
+use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -16,7 +16,10 @@ use mtaio::policy::Batcher;
 use mtaio::queue::{BatchWriter, Overflow};
 use mtaio::scope::AsyncClose;
 use mtaio::time::timeout;
-use mtaio::{DynRuntime, EventEmitter, GiveUp, ResourceScope, Runtime, RuntimeExt, TaskExecutor};
+use mtaio::{
+    CancellationToken, DynRuntime, EventEmitter, GiveUp, ResourceScope, Runtime, RuntimeExt,
+    TaskExecutor,
+};
 use mtaio_test::{in_virtual_time, on_every_runtime};
 
 on_every_runtime! {
@@ -75,24 +78,30 @@ enum Health {
     Hangs,
 }
 
-/// What a component calls. It counts the items that it has stored.
+/// The dependency of a component. It counts the items that it has stored.
 #[derive(Clone)]
 struct Sink {
     rt: DynRuntime,
     health: Health,
     stored: Arc<AtomicU32>,
+    /// Ends the calls that hang, since closing a batcher or a pipeline cancels none.
+    release: CancellationToken,
 }
 
 impl Sink {
     fn new(rt: &impl Runtime, health: Health) -> Self {
-        Self { rt: DynRuntime::new(rt), health, stored: Arc::default() }
+        let release = CancellationToken::new();
+        Self { rt: DynRuntime::new(rt), health, stored: Arc::default(), release }
     }
 
     async fn store(&self, items: usize) -> Result<()> {
         match self.health {
             Health::Takes(time) => self.rt.sleep(time).await,
             Health::Fails => bail!("the sink is down"),
-            Health::Hangs => pending().await,
+            Health::Hangs => {
+                self.release.cancelled().await;
+                bail!("the test has ended");
+            }
         }
         self.stored.fetch_add(items as u32, Ordering::SeqCst);
         Ok(())
@@ -235,6 +244,7 @@ impl Loaded {
     async fn close(self) -> (Option<String>, u32) {
         let Self { scope, sink, removals, callers: _callers } = self;
         let error = scope.close().await.err().map(|error| error.to_string());
+        sink.release.cancel();
         (error, done(&sink, removals.as_deref()))
     }
 }
@@ -395,9 +405,11 @@ async fn an_open_pipeline_reports_a_stage_that_fails_or_hangs_in_its_close<R: Ru
         (Health::Fails, HOUR, "stage `Flush` failed: the sink is down"),
         (Health::Hangs, MILLISECOND, "the stages did not close within 1ms"),
     ] {
-        let opened = pipeline::<anyhow::Error>().then(Flush(Sink::new(&rt, health))).open(&rt);
+        let sink = Sink::new(&rt, health);
+        let opened = pipeline::<anyhow::Error>().then(Flush(sink.clone())).open(&rt);
         let opened = opened.await.expect("the pipeline should open");
         assert_eq!(error_within(opened, limit).await, expected);
+        sink.release.cancel();
     }
 }
 
