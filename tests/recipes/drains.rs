@@ -12,7 +12,8 @@ const MAX_DRAIN: Duration = Duration::from_secs(9);
 const LONG_DRAIN: &str = "examples/recipes/streaming_drain.rs";
 
 /// The methods whose last argument limits a drain.
-const METHODS: [&str; 5] = [".drain(", ".drain_within(", ".run_until(", ".serve_until(", ".shutdown("];
+const METHODS: [&str; 5] =
+    [".drain(", ".drain_within(", ".run_until(", ".serve_until(", ".shutdown("];
 
 #[test]
 fn every_drain_ends_before_docker_kills_the_process() {

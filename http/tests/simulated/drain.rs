@@ -89,7 +89,7 @@ fn a_path_that_no_request_could_have_is_rejected() {
 fn the_delay_takes_at_most_half_of_the_time_and_then_warns() {
     use mtaio_test::log::{Recorder, set_subscriber};
 
-    // The task is told nine tenths of the budget of 20 s.
+    // The deadline is at nine tenths of the budget of 20 s.
     for (delay, waited, warned) in [(0, 0, None), (9, 9, None), (10, 9, Some("9s"))] {
         let log = Recorder::warnings();
         let _guard = set_subscriber(log.clone());

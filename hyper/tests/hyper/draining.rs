@@ -105,7 +105,7 @@ async fn deploy(
 fn no_keep_alive_client_loses_a_request() {
     for version in VERSIONS {
         for gap in [millis(250), secs(1), secs(2)] {
-            simulate(3, async |net| {
+            simulate(2, async |net| {
                 let lost = deploy(&net, Program::Layer, version, gap).await?;
                 assert_eq!(lost, 0, "{version:?} at {gap:?}");
                 Ok(())
