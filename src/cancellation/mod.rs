@@ -14,6 +14,7 @@ pub const DEFAULT_CLOSE_LIMIT: Duration = Duration::from_secs(30);
 
 /// Returns the limit to announce to work that is cut off after `limit`. The last tenth lets it
 /// report what it has lost.
+#[cfg(feature = "scope")]
 pub(crate) fn announced(limit: Duration) -> Duration {
     limit - limit / 10
 }

@@ -131,14 +131,15 @@ impl CancellationToken {
 
     /// Like [`cancel`](Self::cancel), and sets the [`deadline`](Self::deadline) of this token and
     /// its descendants, unless they have an earlier one.
+    #[cfg(feature = "scope")]
     pub(crate) fn cancel_with_deadline(&self, deadline: Instant) {
         self.node().cancel(Some(deadline));
     }
 
     /// Returns the time by which the work that watches this token must have ended.
     ///
-    /// A scope or a supervisor sets it when it cancels the token in a shutdown, and cuts the work
-    /// off shortly after it. Until then there is none, even after a plain [`cancel`](Self::cancel).
+    /// A [scope](crate::ResourceScope::add_task) sets it when it cancels a task's token, and cuts the
+    /// task off shortly after it. A plain [`cancel`](Self::cancel) or a supervisor sets none.
     /// A child has its parent's deadline, or an earlier one.
     ///
     /// # Examples

@@ -10,7 +10,8 @@ use anyhow::{Result, ensure};
 use futures::{StreamExt, stream};
 use mtaio::pipeline::{Batch, BoxPipeline, Outcome, Parallel, Source, pipeline};
 use mtaio::queue::Latch;
-use mtaio::{ResourceScope, Runtime, RuntimeExt};
+use mtaio::supervisor::Supervisor;
+use mtaio::{CancellationToken, ResourceScope, Runtime, RuntimeExt};
 use mtaio_test::{in_virtual_time, on_every_runtime};
 
 on_every_runtime! {
@@ -24,6 +25,7 @@ in_virtual_time! {
     a_shutdown_limits_a_drain_that_a_failure_has_started,
     an_open_batch_is_sent_before_the_deadline_although_an_item_hangs,
     a_served_source_gets_its_unfinished_items_back_at_the_deadline,
+    a_supervisor_does_not_shorten_a_drain,
 }
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -180,4 +182,27 @@ async fn a_served_source_gets_its_unfinished_items_back_at_the_deadline<R: Runti
     assert_eq!((rt.now() - start).as_secs(), 10);
     let outcomes = [&broker.finished, &broker.given_back].map(|it| it.load(Ordering::SeqCst));
     assert_eq!(outcomes, [1, 2]);
+}
+
+/// Its own task may use all of the limit, and a run that only shares its token may take longer.
+async fn a_supervisor_does_not_shorten_a_drain<R: Runtime>(rt: R) {
+    let started = Arc::new(Latch::new(2));
+    let stop = CancellationToken::new();
+    let import = |time| {
+        let import = sleeper(&rt, &started);
+        let rt = rt.clone();
+        let stop = stop.clone();
+        async move {
+            let items = stream::iter([time]).chain(stream::pending());
+            let report = import.run(&rt, items).until(&stop).drain_within(HOUR).await;
+            report.into_result().map(drop).map_err(|error| error.to_string())
+        }
+    };
+    let tasks = Supervisor::new(&rt, &stop);
+    tasks.try_spawn_once("import", import(19 * SECOND));
+    let outside = rt.spawn(import(60 * SECOND));
+
+    started.wait().await;
+    tasks.shutdown(20 * SECOND).await.expect("the item should finish within the limit");
+    assert_eq!(outside.await.expect("the task should finish"), Ok(()));
 }

@@ -1,12 +1,15 @@
 //! A service's tasks: the order in which they stop, their failures, and mistakes.
 
-use std::future::{pending, poll_fn};
+use std::future::{Pending, pending, poll_fn};
 use std::pin::pin;
 use std::sync::mpsc;
 use std::task::Poll;
+use std::time::Duration;
 
 use futures::future::join;
+use mtaio::error::FlattenErr;
 use mtaio::scope::{CloseErrors, CloseFailure};
+use mtaio::supervisor::Supervisor;
 use mtaio::{Ambient, CancellationToken, ResourceScope, Runtime, RuntimeExt};
 use mtaio_test::{Bomb, Gate, LONG, eventually, in_virtual_time, ms, on_every_runtime, poll_once};
 
@@ -19,6 +22,9 @@ on_every_runtime!(
     a_task_that_cancels_its_own_token_is_reported,
     a_task_that_fails_or_panics_in_its_turn_spares_the_others,
     a_task_that_never_started_is_an_error,
+    a_startup_that_fails_returns_its_own_error,
+    a_panic_of_a_task_factory_closes_the_earlier_entries,
+    the_longest_budget_is_valid,
     a_panic_of_the_body_stops_the_tasks_in_order,
     closing_waits_at_a_guard_that_the_body_holds,
     a_task_that_is_added_while_serving_starts,
@@ -141,6 +147,40 @@ async fn a_task_that_never_started_is_an_error<R: Runtime>(rt: R) {
     assert_eq!(error, expected);
     assert_eq!(journal.lines(), ["drop listener", "close pool"]);
     assert!(token.is_some_and(|token| token.is_cancelled()));
+}
+
+async fn a_startup_that_fails_returns_its_own_error<R: Runtime>(rt: R) {
+    let journal = Journal::default();
+    let service = ResourceScope::new(&rt).run(async |scope| -> anyhow::Result<()> {
+        scope.add("pool", journal.thing("pool"));
+        add_worker(&rt, scope, &journal, "workers");
+        anyhow::bail!("the port is in use")
+    });
+    let error = service.await.into_result().flatten_err().expect_err("the service should fail");
+    assert_eq!(error.to_string(), "the port is in use");
+    assert_eq!(journal.lines(), ["close pool"]);
+}
+
+async fn a_panic_of_a_task_factory_closes_the_earlier_entries<R: Runtime>(rt: R) {
+    let journal = Journal::default();
+    let service = ResourceScope::new(&rt).run(async |scope| {
+        add_worker(&rt, scope, &journal, "workers");
+        let add = async { scope.add_task("plugin", |_| -> Pending<()> { panic!("a bad plugin") }) };
+        scope.serve_until(add, LONG).await;
+    });
+    let outcome = service.await;
+    assert!(outcome.body.is_err() && outcome.close_errors.is_empty(), "{outcome:?}");
+    assert_eq!(journal.lines(), ["workers"]);
+}
+
+async fn the_longest_budget_is_valid<R: Runtime>(rt: R) {
+    let journal = Journal::default();
+    let scope = ResourceScope::new(&rt);
+    add_worker(&rt, &scope, &journal, "workers");
+    scope.add_task("feeds", |stop| Supervisor::new(&rt, &stop));
+    scope.serve_until(async {}, Duration::MAX).await;
+    scope.close().await.expect("nothing should be lost");
+    assert_eq!(journal.lines(), ["workers"]);
 }
 
 async fn a_panic_of_the_body_stops_the_tasks_in_order<R: Runtime>(rt: R) {

@@ -106,9 +106,6 @@ async fn a_task_that_drains_until_the_deadline_can_report_its_loss<R: Runtime>(r
         tasks
     };
 
-    let error = supervise(CancellationToken::new()).shutdown(BUDGET).await.unwrap_err();
-    assert!(error.to_string().ends_with("3 uploads are lost"), "{error}");
-
     let scope = ResourceScope::new(&rt);
     scope.add_task("tasks", supervise);
     scope.serve_until(async {}, BUDGET).await;
