@@ -207,7 +207,8 @@ async fn calibrate(gateway: Gateway, scope: &ResourceScope) -> Result<()> {
 
     intake.named("reading").on(async move |reading: &Reading| {
         let reading = stages.process(*reading).await.flatten_err()?;
-        ensure!(results.emit_named("calibrated", reading).await.is_ok(), "the gateway is stopping");
+        let report = results.emit_named("calibrated", reading).await;
+        ensure!(report.is_ok() && report.ran > 0, "the gateway is stopping");
         Ok(())
     });
     Ok(())
