@@ -1,8 +1,10 @@
 use std::time::Duration;
 
+use futures_util::TryFutureExt;
+
 use super::buffered::BufferedSubscription;
 use super::error::DrainError;
-use crate::scope::async_close::{AsyncClose, DEFAULT_CLOSE_LIMIT};
+use crate::scope::async_close::{AsyncClose, DEFAULT_CLOSE_LIMIT, SharedClose};
 
 /// Calls [`shutdown`](BufferedSubscription::shutdown), with 30 s in a scope that has no time limit.
 ///
@@ -17,5 +19,9 @@ impl AsyncClose for BufferedSubscription {
 
     async fn close_in(self, limit: Duration) -> Result<(), DrainError> {
         self.shutdown(limit).await
+    }
+
+    fn __close_shared(this: &Self, limit: Duration) -> Option<SharedClose<'_>> {
+        Some(Box::pin(this.shutdown(limit).err_into()))
     }
 }

@@ -4,6 +4,7 @@ use std::error::Error;
 use std::pin::pin;
 use std::time::Duration;
 
+use futures_util::TryFutureExt;
 use futures_util::future::{Either, select};
 use mtaio_runtime::RuntimeExt;
 
@@ -13,7 +14,7 @@ use super::reports::report::RunReport;
 use super::serving::report::{ServeError, ServeReport};
 use crate::scope::CloseFailure;
 use crate::scope::async_close::sealed::Sealed;
-use crate::scope::async_close::{AsyncClose, CloseOutput, DEFAULT_CLOSE_LIMIT};
+use crate::scope::async_close::{AsyncClose, CloseOutput, DEFAULT_CLOSE_LIMIT, SharedClose};
 
 type BoxError = Box<dyn Error + Send + Sync>;
 
@@ -47,6 +48,10 @@ where
             };
             Err(CloseFailure::Failed(loss.into()))
         }
+    }
+
+    fn __close_shared(this: &Self, limit: Duration) -> Option<SharedClose<'_>> {
+        Some(Box::pin(this.clone().close_in(limit).err_into()))
     }
 }
 

@@ -3,8 +3,13 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
+
 use super::error::CloseFailure;
 pub use crate::cancellation::DEFAULT_CLOSE_LIMIT;
+
+/// Closes a resource through a reference.
+pub(crate) type SharedClose<'a> = BoxFuture<'a, Result<(), Box<dyn Error + Send + Sync>>>;
 
 /// A resource that is closed by an async operation, such as a connection or a buffered file.
 ///
@@ -12,7 +17,8 @@ pub use crate::cancellation::DEFAULT_CLOSE_LIMIT;
 /// [`ResourceScope::add_with`](super::ResourceScope::add_with).
 ///
 /// Closing an [`Arc`] closes the inner value if this is the last reference, and fails with [`StillShared`] otherwise. A
-/// scope should therefore outlive the tasks that share its resources.
+/// scope should therefore outlive the tasks that share its resources. A monitor, a buffered subscription and an open
+/// pipeline are closed even if other references remain.
 ///
 /// # Cancel safety
 ///
@@ -58,24 +64,38 @@ pub trait AsyncClose: Sized {
         let _ = limit;
         self.close()
     }
+
+    /// Closes a resource in an `Arc` that has other references. Returns `None` if it can't.
+    #[doc(hidden)]
+    fn __close_shared(_this: &Self, _limit: Duration) -> Option<SharedClose<'_>> {
+        None
+    }
 }
 
 impl<T: AsyncClose + Send + Sync> AsyncClose for Arc<T> {
     type Error = Box<dyn Error + Send + Sync>;
 
     async fn close(self) -> Result<(), Self::Error> {
-        let last = into_last(self)?;
-        last.close().await.map_err(Into::into)
+        match Self::try_unwrap(self) {
+            Ok(last) => last.close().await.map_err(Into::into),
+            Err(shared) => close_shared(&shared, DEFAULT_CLOSE_LIMIT)?.await,
+        }
     }
 
     async fn close_in(self, limit: Duration) -> Result<(), Self::Error> {
-        let last = into_last(self)?;
-        last.close_in(limit).await.map_err(Into::into)
+        match Self::try_unwrap(self) {
+            Ok(last) => last.close_in(limit).await.map_err(Into::into),
+            Err(shared) => close_shared(&shared, limit)?.await,
+        }
     }
 }
 
-fn into_last<T>(shared: Arc<T>) -> Result<T, StillShared> {
-    Arc::try_unwrap(shared).map_err(|shared| StillShared { others: Arc::strong_count(&shared) - 1 })
+fn close_shared<T: AsyncClose>(
+    shared: &Arc<T>,
+    limit: Duration,
+) -> Result<SharedClose<'_>, StillShared> {
+    let closing = T::__close_shared(shared, limit);
+    closing.ok_or_else(|| StillShared { others: Arc::strong_count(shared) - 1 })
 }
 
 /// A resource was not closed, because other references to it exist. It will be dropped with the last reference.

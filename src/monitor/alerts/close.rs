@@ -1,18 +1,21 @@
 use std::pin::pin;
 use std::time::Duration;
 
+use futures_util::TryFutureExt;
 use futures_util::future::select;
 use mtaio_runtime::RuntimeExt;
 
 use super::monitor::Monitor;
 use crate::scope::CloseFailure;
-use crate::scope::async_close::{AsyncClose, DEFAULT_CLOSE_LIMIT};
+use crate::scope::async_close::{AsyncClose, DEFAULT_CLOSE_LIMIT, SharedClose};
 
 /// Like [`shutdown`](Monitor::shutdown), but waits for the handlers until the time is up. That is
 /// 30 s in a scope that has no time limit.
 ///
 /// It fails if alerts are undelivered by then, or if any were ever
-/// [dropped](crate::monitor::MonitorStats::dropped).
+/// [dropped](crate::monitor::MonitorStats::dropped). The failures of handlers that you add directly
+/// to the [`emitter`](Monitor::emitter) don't count, so page with
+/// [`on_alert`](crate::monitor::MonitorBuilder::on_alert).
 impl AsyncClose for Monitor {
     type Error = CloseFailure;
 
@@ -21,6 +24,16 @@ impl AsyncClose for Monitor {
     }
 
     async fn close_in(self, limit: Duration) -> Result<(), CloseFailure> {
+        self.finish_within(limit).await
+    }
+
+    fn __close_shared(this: &Self, limit: Duration) -> Option<SharedClose<'_>> {
+        Some(Box::pin(this.finish_within(limit).err_into()))
+    }
+}
+
+impl Monitor {
+    async fn finish_within(&self, limit: Duration) -> Result<(), CloseFailure> {
         let outbox = &self.shared.outbox;
         let finished = async {
             // The retries don't wait for the last reading, which may hang.

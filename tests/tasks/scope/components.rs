@@ -30,6 +30,7 @@ on_every_runtime! {
     an_open_pipeline_reports_a_stage_that_fails_or_hangs_in_its_close,
     a_debouncer_reports_an_evicted_value,
     a_monitor_reports_an_alert_that_it_dropped_earlier,
+    a_component_in_an_arc_closes_while_handlers_still_hold_it,
 }
 
 in_virtual_time! {
@@ -434,4 +435,37 @@ async fn a_monitor_reports_an_alert_that_it_dropped_earlier<R: Runtime>(rt: R) {
 
     let error = error_within(monitor, HOUR).await;
     assert_eq!(error, "not all alerts were delivered: 0 undelivered, 1 dropped");
+}
+
+async fn a_component_in_an_arc_closes_while_handlers_still_hold_it<R: Runtime>(rt: R) {
+    let close = async |scope: ResourceScope| -> Result<u32> {
+        let sink = Sink::new(&rt, Health::Takes(20 * MILLISECOND));
+
+        let pager = sink.clone();
+        let page = async move |_: &Alert| pager.store(1).await;
+        let monitor = Arc::new(Monitor::builder(&rt).without_system().on_alert(page).start()?);
+        scope.add("monitor", Arc::clone(&monitor));
+        monitor.alert(Severity::Critical, "the disk is full");
+
+        let emitter = EventEmitter::new();
+        let mailer = sink.clone();
+        let mail = async move |_: &u32| mailer.store(1).await;
+        let orders = emitter.named::<u32>("order");
+        let mails = Arc::new(orders.subscribe_buffered(&rt, Overflow::Block(9), mail)?);
+        scope.add("mails", Arc::clone(&mails));
+        assert!(emitter.emit_named("order", 7_u32).await.is_ok());
+
+        let stages = pipeline::<anyhow::Error>().then(Flush(sink.clone()));
+        let stages = Arc::new(stages.open(&rt).await.expect("the pipeline should open"));
+        scope.add("stages", Arc::clone(&stages));
+
+        scope.close().await?;
+        assert!(!monitor.is_running());
+        Ok(sink.stored())
+    };
+
+    let limited = ResourceScope::new(&rt).close_within(HOUR).expect("the limit should be valid");
+    for scope in [ResourceScope::new(&rt), limited] {
+        assert_eq!(close(scope).await.expect("nothing should be lost"), 3);
+    }
 }
