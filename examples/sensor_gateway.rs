@@ -15,7 +15,6 @@
 mod common;
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -219,7 +218,7 @@ fn average(gateway: Gateway, scope: &ResourceScope) -> Result<()> {
     let Gateway { rt, limits, results, uploads, .. } = gateway;
     // With a time to live, every window would expire while an outage stalls the handler.
     let windows = TtlCache::builder(limits.max_devices).default_ttl(None);
-    let windows = Arc::new(windows.eviction(Eviction::Lru).build(&rt)?);
+    let windows = windows.eviction(Eviction::Lru).build(&rt)?;
 
     let readings = results.named("calibrated");
     let pass_on = async move |reading: &Reading| {

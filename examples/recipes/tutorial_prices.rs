@@ -18,7 +18,7 @@ const SECOND: Duration = Duration::from_secs(1);
 const HOUR: Duration = Duration::from_secs(3_600);
 
 struct Prices {
-    cache: Arc<TtlCache<String, Option<u32>>>,
+    cache: TtlCache<String, Option<u32>>,
     policy: Policy<anyhow::Error>,
 }
 
@@ -36,7 +36,7 @@ impl Prices {
 
         let policy = Policy::standard(rt, LogErrors(UnlessPermanent)).named("supplier")?;
         policy.apply(&PolicySettings { timeout: Some(SECOND), ..Default::default() })?;
-        Ok(Self { cache: Arc::new(cache), policy })
+        Ok(Self { cache, policy })
     }
 
     async fn get<F>(&self, item: &str, fetch: F) -> anyhow::Result<Option<u32>>
