@@ -15,7 +15,6 @@
 mod common;
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
@@ -208,7 +207,8 @@ async fn calibrate(gateway: Gateway, scope: &ResourceScope) -> Result<()> {
 
     intake.named("reading").on(async move |reading: &Reading| {
         let reading = stages.process(*reading).await.flatten_err()?;
-        ensure!(results.emit_named("calibrated", reading).await.is_ok(), "the gateway is stopping");
+        let report = results.emit_named("calibrated", reading).await;
+        ensure!(report.is_ok() && report.ran > 0, "the gateway is stopping");
         Ok(())
     });
     Ok(())
@@ -219,7 +219,7 @@ fn average(gateway: Gateway, scope: &ResourceScope) -> Result<()> {
     let Gateway { rt, limits, results, uploads, .. } = gateway;
     // With a time to live, every window would expire while an outage stalls the handler.
     let windows = TtlCache::builder(limits.max_devices).default_ttl(None);
-    let windows = Arc::new(windows.eviction(Eviction::Lru).build(&rt)?);
+    let windows = windows.eviction(Eviction::Lru).build(&rt)?;
 
     let readings = results.named("calibrated");
     let pass_on = async move |reading: &Reading| {
