@@ -14,8 +14,9 @@ use axum::middleware::{Next, from_fn};
 use axum::response::Response;
 use axum::routing::post;
 use http::request::Parts;
-use mtaio::ResourceScope;
 use mtaio::cache::MemoryNode;
+use mtaio::supervisor::Supervisor;
+use mtaio::{CancellationToken, Runtime};
 use mtaio_http::server::IdempotencyLayer;
 use mtaio_tokio::Tokio;
 
@@ -69,15 +70,16 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         .layer(from_fn(authenticate)); // The last layer runs first.
 
     let listener = tokio::net::TcpListener::bind("127.0.0.1:8080").await?;
-    let signal = mtaio_tokio::shutdown_signal()?;
-    let service = ResourceScope::new(&rt).run(async |scope| {
-        // After the server has stopped, this waits for handlers whose clients have disconnected.
-        scope.add("idempotency", idempotency);
-        scope.add_task("server", |stop| {
-            axum::serve(listener, router).with_graceful_shutdown(stop.cancelled())
-        });
-        // Requests in flight get half of this time. Raise it if your platform allows.
-        scope.serve_until(signal, Duration::from_secs(9)).await;
-    });
-    Ok(service.await.into_value()?)
+    let stop = CancellationToken::new();
+    stop.cancel_on(&rt, mtaio_tokio::shutdown_signal()?);
+    let server = axum::serve(listener, router).with_graceful_shutdown(stop.cancelled());
+    let tasks = Supervisor::new(&rt, &stop);
+    tasks.try_spawn_once("server", server.into_future());
+
+    stop.cancelled().await;
+    let end = rt.now() + Duration::from_secs(9);
+    let served = tasks.shutdown(Duration::from_secs(8)).await;
+    // Wait for handlers whose clients have disconnected, even if the server has failed.
+    idempotency.drain(end - rt.now()).await?;
+    Ok(served?)
 }

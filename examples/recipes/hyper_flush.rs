@@ -1,5 +1,8 @@
 // A server whose handlers send items to a shared pipeline, which is flushed after the server has
 // stopped. It needs `axum` and `mtaio-hyper`.
+//
+// The 9 s fit Docker's grace period, and give the requests in flight 4 s. If yours take longer,
+// raise both the budget and the grace period.
 
 use std::time::Duration;
 

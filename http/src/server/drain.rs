@@ -86,23 +86,40 @@ pin_project! {
 }
 
 impl DrainLayer {
-    /// Creates a layer that responds to readiness checks at `path`, whatever their method and query.
+    /// Creates a layer that responds to readiness checks at `path`.
+    ///
+    /// A check is a `GET`, `HEAD` or `OPTIONS` request, with any query. **Checks never reach your own
+    /// route at this path.** If your readiness also depends on a database, keep your route at another
+    /// path, point the load balancer at it, and respond with 503 once `stop` is cancelled.
     ///
     /// Set `delay` to the time that your load balancer needs to notice the shutdown. About 5 s
     /// suit Kubernetes.
     ///
     /// # Panics
     ///
-    /// Panics if no request could have this path: it must start with `/`, and have no query or
-    /// spaces.
+    /// Panics if `path` is invalid. For a path from your settings, use [`try_new`](Self::try_new).
     #[track_caller]
     pub fn new<R: Runtime>(rt: &R, stop: &CancellationToken, path: &str, delay: Duration) -> Self {
-        if let Err(error) = check_path(path) {
-            panic!("{error}");
+        match Self::try_new(rt, stop, path, delay) {
+            Ok(layer) => layer,
+            Err(error) => panic!("{error}"),
         }
+    }
 
+    /// Like [`new`](Self::new), but returns an error instead of panicking.
+    ///
+    /// # Errors
+    ///
+    /// If no request could have this path: it must start with `/`, and have no query or spaces.
+    pub fn try_new<R: Runtime>(
+        rt: &R,
+        stop: &CancellationToken,
+        path: &str,
+        delay: Duration,
+    ) -> Result<Self, ConfigError> {
+        check_path(path)?;
         let rt = DynRuntime::new(rt);
-        Self(Arc::new(Settings { rt, stop: stop.clone(), path: path.to_owned(), delay }))
+        Ok(Self(Arc::new(Settings { rt, stop: stop.clone(), path: path.to_owned(), delay })))
     }
 
     /// Waits for `stop`, and then for the delay. Pass it to axum's `with_graceful_shutdown`, or to
@@ -201,7 +218,9 @@ where
     fn call(&mut self, request: Request<B>) -> Self::Future {
         let is_http1 = request.version() <= Version::HTTP_11;
         let is_connect = request.method() == Method::CONNECT;
-        let is_check = request.uri().path() == self.layer.0.path;
+        // A 200 for a `POST` would confirm work that nobody did. HAProxy checks with `OPTIONS`.
+        let is_check = matches!(*request.method(), Method::GET | Method::HEAD | Method::OPTIONS)
+            && request.uri().path() == self.layer.0.path;
 
         let response = (!is_check).then(|| self.inner.call(request));
         DrainFuture { response, layer: self.layer.clone(), is_http1, is_connect }

@@ -38,6 +38,8 @@ fn the_token_fails_readiness_and_ends_http1_connections() {
             (Method::OPTIONS, "/ready", h10, "200", "503 close"),
             (Method::GET, "/ready?from=balancer", h1, "200", "503 close"),
             (Method::GET, "http://shop/ready", h2, "200", "503"),
+            (Method::POST, "/ready", h1, "404 keep-alive", "404 close"),
+            (Method::DELETE, "/ready", h1, "404 keep-alive", "404 close"),
             (Method::GET, "/ready/", h1, "404 keep-alive", "404 close"),
             (Method::GET, "/api/ready", h1, "404 keep-alive", "404 close"),
             (Method::POST, "/201", h1, "201 keep-alive", "201 close"),
@@ -80,6 +82,8 @@ fn a_path_that_no_request_could_have_is_rejected() {
                 message.starts_with(&format!("invalid `path`: {path:?}, expected")),
                 "{message}"
             );
+            let error = DrainLayer::try_new(&rt, &stop, path, seconds(5)).unwrap_err();
+            assert_eq!(error.to_string(), *message);
         }
     });
 }

@@ -74,6 +74,16 @@ async fn a_slow_payment_finishes_once_although_its_client_leaves() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_slow_payment_gets_its_response_during_the_shutdown() {
+    DATABASE.start_incident(Fault::Delay(8 * SECOND));
+    with_server(async {
+        sleep(60 * MINUTE - SECOND).await;
+        assert_eq!(send(1, MINUTE).await, Some(200));
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_hedged_payment_is_made_once() {
     DATABASE.start_incident(Fault::Delay(SECOND));
     with_server(async {
@@ -102,7 +112,7 @@ async fn a_client_that_stalls_in_its_headers_does_not_block_the_exit() {
 
     let error = finish(main()).await.unwrap_err();
     assert!(error.to_string().contains("server"), "{error}");
-    assert_eq!(start.elapsed().as_secs(), 3_604);
+    assert_eq!(start.elapsed().as_secs(), 3_608);
 }
 
 #[tokio::test(start_paused = true)]
@@ -159,7 +169,7 @@ async fn retries_after_an_overload_pay_only_what_had_timed_out() {
 }
 
 mod mtaio {
-    pub(super) use mtaio::ResourceScope;
+    pub(super) use mtaio::{CancellationToken, Runtime, supervisor};
 
     pub(super) mod cache {
         use mtaio::{ConfigError, Runtime, cache};
