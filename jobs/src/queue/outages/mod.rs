@@ -22,11 +22,19 @@ const MIN_GROUPS: usize = 10_000;
 /// An outage fails every job, so its warnings are at least this far apart.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
 
+/// After this many excused errors without a success in any group, the fault may be this instance's.
+const ERRORS_TO_HESITATE: u32 = 3;
+
+/// It is long enough for another instance to take a job first.
+const HESITATION: Duration = Duration::from_millis(50);
+
 /// The jobs without a group form the group with the empty name.
 pub(crate) struct Outages(Mutex<State>);
 
 struct State {
     groups: Recent<Group>,
+    /// How many errors were excused since the last success in any group.
+    excused: u32,
     log: LogLimit,
 }
 
@@ -56,12 +64,21 @@ impl Outages {
     pub(super) fn new() -> Self {
         Self(Mutex::new(State {
             groups: Recent::new(MIN_GROUPS),
+            excused: 0,
             log: LogLimit::new(LOG_INTERVAL),
         }))
     }
 
+    /// Returns how long this instance leaves a job that has just become ready to the others. An
+    /// instance whose jobs fail at once is always idle, so it would otherwise win many of them.
+    pub(crate) fn hesitation(&self) -> Duration {
+        if lock(&self.0).excused >= ERRORS_TO_HESITATE { HESITATION } else { Duration::ZERO }
+    }
+
     pub(crate) fn record_success(&self, group: &str) {
-        lock(&self.0).groups.update(group, |group| {
+        let mut state = lock(&self.0);
+        state.excused = 0;
+        state.groups.update(group, |group| {
             group.health.record_success();
             group.cause = None;
         });
@@ -79,6 +96,7 @@ impl Outages {
 
         let mut state = lock(&self.0);
         let excuse = state.groups.update(group, |group| group.record_error(error, now, chance))?;
+        state.excused = state.excused.saturating_add(1);
         if state.log.admits(now) {
             drop(state);
             log::outage(info.name(), group, &excuse.reason);

@@ -3,20 +3,20 @@
 //! 1. An error uses an attempt only if its group has had a success since the last error that used
 //!    one. A rejection never does. So an outage costs a group one attempt per instance, while a job
 //!    that fails among successes runs out of attempts.
-//! 2. After any other error, the job waits for its age, from 0.25 to 15 s, with equal jitter.
+//! 2. After any other error, the job waits for its age, from 1 to 15 s, with equal jitter.
 //! 3. A backlog would then circle through the store as fast as that allows. So each such job also
 //!    books the group's next free *slot*, of which there are 200 a second, and waits for it. If the
 //!    slot is further away than the job is old, the job waits for its age instead, and books none.
 //!    So a new job isn't delayed for long by the one instance that can reach nothing.
 //!
 //! The slots can't sustain a delay. Only an error books one, and for one job. So they never reach
-//! further ahead than the group's postponed jobs need, and they expire once the errors end.
+//! further ahead than the group's postponed jobs need. A success frees them all, but the jobs that
+//! have booked them stay delayed in the store.
 
 use std::mem::take;
 use std::time::Duration;
 
-/// It is short, because another instance may be able to run the job.
-const MIN_DELAY: Duration = Duration::from_millis(250);
+const MIN_DELAY: Duration = Duration::from_secs(1);
 const MAX_DELAY: Duration = Duration::from_secs(15);
 const SLOT: Duration = Duration::from_millis(5);
 
@@ -35,6 +35,7 @@ pub(super) struct Health {
 impl Health {
     pub(super) const fn record_success(&mut self) {
         self.has_succeeded = true;
+        self.next_slot = Duration::ZERO;
     }
 
     /// Records an error, and returns whether it uses an attempt.
@@ -87,19 +88,19 @@ mod tests {
     #[test]
     fn a_job_waits_for_its_age_or_for_its_slot() {
         for row @ (now, next_slot, age, chance, delay, slot_afterwards) in [
-            (0, 0, 0, 0.0, 125, 5),
-            (0, 0, 0, 1.0, 250, 5),
+            (0, 0, 0, 0.0, 500, 5),
+            (0, 0, 0, 1.0, 1_000, 5),
             (0, 0, 8_000, 0.0, 4_000, 5),
             (0, 0, 3_600_000, 1.0, 15_000, 5),
             // Only longer delays end at a whole second.
-            (300, 0, 1_000, 1.0, 1_000, 305),
+            (300, 0, 0, 1.0, 1_000, 305),
             (300, 0, 8_000, 1.0, 7_700, 305),
             // A near slot changes nothing, and a far one is waited for.
             (0, 3_000, 60_000, 1.0, 15_000, 3_005),
             (0, 40_000, 60_000, 1.0, 40_000, 40_005),
             // A young job books no slot.
             (0, 400_000, 60_000, 0.0, 60_000, 400_000),
-            (0, 400_000, 0, 1.0, 250, 400_000),
+            (0, 400_000, 0, 1.0, 1_000, 400_000),
             (500_000, 400_000, 60_000, 1.0, 15_000, 500_005),
         ] {
             let mut health = Health { has_succeeded: false, next_slot: ms(next_slot) };
@@ -116,5 +117,8 @@ mod tests {
 
         assert_eq!(delays.iter().filter(|delay| **delay == 100).count(), 200);
         assert_eq!(delays.last(), Some(&499));
+
+        health.record_success();
+        assert_eq!(health.next_delay(ms(0), Duration::MAX, 1.0), MAX_DELAY);
     }
 }

@@ -4,7 +4,7 @@ mod simulated;
 mod sockets;
 
 use std::future::pending;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Result, anyhow, bail};
@@ -12,8 +12,8 @@ use mtaio::limit::TryAcquireError;
 use mtaio::pipeline::pipeline;
 use mtaio::time::{Backoff, timeout};
 use mtaio_jobs::{
-    FileStore, GiveUp, Job, JobExt, JobQueue, JobQueueBuilder, JobState, MemoryDisk, MemoryStore,
-    Priority, RetryAfter,
+    FileStore, GiveUp, Job, JobExt, JobKind, JobQueue, JobQueueBuilder, JobState, Jobs, MemoryDisk,
+    MemoryStore, Priority, RetryAfter,
 };
 use mtaio_runtime::{Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
@@ -111,6 +111,45 @@ fn a_large_backlog_spares_the_store_and_even_groups_of_a_lower_priority() {
         // With 16 concurrent calls, they take 50 s.
         let took = fleet.recover(8_000).await?;
         assert!(took < secs(100), "{took:?}");
+        Ok(())
+    });
+}
+
+/// Fails if it is true.
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Call(bool);
+
+impl JobKind for Call {
+    const NAME: &str = "call";
+
+    fn configure(queue: JobQueueBuilder<Self>) -> JobQueueBuilder<Self> {
+        queue.wait_out_outages(DAY)
+    }
+}
+
+#[test]
+fn a_pool_that_only_fails_hesitates_briefly_until_its_next_success() {
+    async fn call(job: Job<Call>, starts: Arc<Mutex<Vec<u128>>>) -> Result<()> {
+        if job.0 {
+            return Err(RetryAfter::new(HOUR, "down").into());
+        }
+        starts.lock().unwrap().push(job.age().as_millis());
+        Ok(())
+    }
+
+    simulate(0, async |sim| {
+        let jobs = Jobs::builder(sim, MemoryStore::new()).register(call).build()?;
+        let starts = Arc::<Mutex<Vec<u128>>>::default();
+        let _workers = sim.spawn(jobs.workers(4, Arc::clone(&starts)).into_future());
+        for (errors, delay) in [(2, 0), (3, 0), (0, 0), (3, 200), (0, 200)] {
+            for _ in 0..errors {
+                jobs.push(&Call(true)).group(VENDOR).await?;
+            }
+            sim.sleep(SECOND).await;
+            jobs.push(&Call(false)).group(OTHER).delay(Duration::from_millis(delay)).await?;
+            sim.sleep(SECOND).await;
+        }
+        assert_eq!(*starts.lock().unwrap(), [0, 50, 0, 250, 200]);
         Ok(())
     });
 }
