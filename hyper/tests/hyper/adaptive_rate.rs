@@ -28,7 +28,7 @@ async fn each_host_gets_a_rate_from_its_own_429s(rt: impl Network) -> anyhow::Re
     let layer = ClientLayer::with_settings(&rt, &plain)?;
     let registry = Registry::new();
     layer.watch(&registry, "vendors")?;
-    let client = layer.wrap(Client::new(&rt)?);
+    let client = layer.wrap(Client::new(&rt));
     let send = |server: &Running, path: &str| {
         client.send(request(Version::HTTP_11, &format!("http://{}{path}", server.address)))
     };
@@ -75,7 +75,7 @@ async fn a_backlog_stays_near_a_hosts_quota(rt: impl Network) -> anyhow::Result<
     let server = Running::local(&rt, Server::builder(), Router::new().route("/", get(respond)));
     let plain = PolicySettings { deadline: None, retry: None, timeout: None, ..Default::default() };
     let settings = PolicySettings { adaptive_rate: true, ..plain };
-    let client = ClientLayer::with_settings(&rt, &settings)?.wrap(Client::new(&rt)?);
+    let client = ClientLayer::with_settings(&rt, &settings)?.wrap(Client::new(&rt));
 
     let url = format!("http://{}/", server.address);
     let mut served = 0;
