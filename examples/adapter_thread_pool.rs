@@ -73,7 +73,7 @@ fn wake_sleepers() {
         let due = mem::replace(&mut *sleepers, later);
         if due.is_empty() {
             let next = sleepers.keys().next().map(|(deadline, _)| *deadline - now);
-            CHANGED.wait_for(&mut sleepers, next.unwrap_or(Duration::from_secs(3_600)));
+            CHANGED.wait_for(&mut sleepers, next.unwrap_or(Duration::from_hours(1)));
         }
         // A waker is user code, so call it without the lock and catch its panics.
         drop(sleepers);

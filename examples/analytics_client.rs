@@ -121,7 +121,7 @@ async fn poll_settings(rt: DynRuntime, is_enabled: Arc<AtomicBool>) {
             Ok(setting) => is_enabled.store(setting, Ordering::Relaxed),
             Err(error) => eprintln!("keeping the last settings: {error}"), // Or `tracing::warn!`.
         }
-        rt.sleep(Duration::from_secs(60)).await;
+        rt.sleep(Duration::from_mins(1)).await;
     }
 }
 

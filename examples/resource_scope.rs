@@ -59,7 +59,7 @@ async fn import_order(rt: &impl Runtime, quantity: &str) -> anyhow::Result<()> {
 
     // `close_within` limits only the closing, so the import needs its own timeout.
     let scope = ResourceScope::new(rt).close_within(Duration::from_secs(30))?;
-    let limit = Duration::from_secs(60);
+    let limit = Duration::from_mins(1);
     let outcome = scope.run(async |scope| timeout(rt, limit, import(scope)).await?);
 
     // The import's error, or else the scope's, such as a failure to close.

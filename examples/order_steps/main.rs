@@ -32,7 +32,7 @@ async fn fulfill(order: Job<Order>, shop: Arc<Shop>) -> Result<()> {
     order.step("charge", |_| charge_once(&shop, &reference)).await?;
 
     // A sleeping job holds no worker. It then starts from the top, and skips the steps above.
-    order.sleep("cooling-off", Duration::from_secs(86_400)).await?;
+    order.sleep("cooling-off", Duration::from_hours(24)).await?;
 
     if order.item == "piano" {
         println!("  {reference}: the piano is sold out, so the order cancels itself");
@@ -88,7 +88,7 @@ impl Shop {
 async fn run(rt: impl Runtime) -> Result<()> {
     // A real service uses a `FileStore`, Redis or PostgreSQL, and keeps its workers running.
     let jobs = Jobs::builder(&rt, MemoryStore::new())
-        .defaults(|queue| queue.timeout(Duration::from_secs(60))) // Or a hung call keeps its worker.
+        .defaults(|queue| queue.timeout(Duration::from_mins(1))) // Or a hung call keeps its worker.
         .register(fulfill)
         .on_cancel(undo)
         .build()?;

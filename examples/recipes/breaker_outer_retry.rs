@@ -24,9 +24,9 @@ async fn deliver(rt: &Tokio, policy: &Policy<anyhow::Error>, event: u64) -> anyh
         .unlimited_attempts()
         .classify(verdict)
         .first_delay(Duration::from_secs(30))
-        .max_delay(Duration::from_secs(600))
+        .max_delay(Duration::from_mins(10))
         // Keep this above the breaker's `open_for`, or the open breaker ends the retry.
-        .max_retry_after(Duration::from_secs(3_600))
+        .max_retry_after(Duration::from_hours(1))
         .build()?;
     retry
         .run(rt, |_| async { policy.run(|_attempt| send_webhook(event)).await.flatten_err() })

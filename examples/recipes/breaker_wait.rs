@@ -17,8 +17,8 @@ fn patient(rt: &Tokio, breaker: &CircuitBreaker) -> Result<Policy<anyhow::Error>
         .unless_permanent()
         // With short delays, a few calls that always fail would keep the breaker open.
         .first_delay(Duration::from_secs(30))
-        .max_delay(Duration::from_secs(600))
-        .max_retry_after(Duration::from_secs(3_600)) // A longer `RetryAfter` fails the call.
+        .max_delay(Duration::from_mins(10))
+        .max_retry_after(Duration::from_hours(1)) // A longer `RetryAfter` fails the call.
         // Without a deadline, the call waits for as long as the outage lasts. Under a deadline, it
         // fails immediately if the breaker won't admit it in time.
         .wait_for_breaker()

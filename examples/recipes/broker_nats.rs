@@ -98,7 +98,7 @@ async fn main() -> anyhow::Result<()> {
     // A call that hangs would keep its slot, and its message's lease would be renewed forever.
     let clock = rt.clone();
     let try_bill =
-        async move |message| timeout(&clock, Duration::from_secs(60), bill(message)).await?;
+        async move |message| timeout(&clock, Duration::from_mins(1), bill(message)).await?;
     let billing =
         pipeline::<anyhow::Error>().map_async(Parallel::unordered(16), try_bill).build()?;
 

@@ -40,7 +40,7 @@ async fn current(rt: &impl Runtime, tokens: &Tokens) -> anyhow::Result<String> {
     let load = async move || {
         let (secret, lifetime) = fetch_token().await?;
         // So that it doesn't expire during a request.
-        let margin = Duration::from_secs(300).min(lifetime / 2);
+        let margin = Duration::from_mins(5).min(lifetime / 2);
         anyhow::Ok(Token { secret, use_until: now + lifetime - margin })
     };
     Ok(tokens.get_or_refresh(&(), load).await.flatten_err()?.secret)
@@ -59,5 +59,5 @@ async fn main() -> anyhow::Result<()> {
 }
 
 async fn fetch_token() -> anyhow::Result<(String, Duration)> {
-    Ok(("secret".to_owned(), Duration::from_secs(3_600))) // Your identity provider.
+    Ok(("secret".to_owned(), Duration::from_hours(1))) // Your identity provider.
 }

@@ -17,7 +17,7 @@ struct Users {
 impl Users {
     fn new(rt: &Tokio) -> Result<Self, ConfigError> {
         let cache = TtlCache::<u32, String>::builder(10_000); // Entries.
-        let cache = cache.default_ttl(Duration::from_secs(60)).build(rt)?;
+        let cache = cache.default_ttl(Duration::from_mins(1)).build(rt)?;
         Ok(Self { rt: rt.clone(), cache })
     }
 

@@ -13,7 +13,7 @@ struct Rates(TtlCache<String, u32>);
 impl Rates {
     fn new(rt: &impl Runtime) -> Result<Self, ConfigError> {
         let cache = TtlCache::builder(1_000)
-            .default_ttl(Duration::from_secs(60))
+            .default_ttl(Duration::from_mins(1))
             .refresh_ahead(0.8) // In the last 12 s.
             // If a refresh hangs, there is time for another.
             .finish_loads_within(Duration::from_secs(5))

@@ -27,7 +27,7 @@ async fn download(rt: &Tokio) -> anyhow::Result<String> {
 /// A task needs an `Arc`. Each run continues after the last exported row.
 fn start_export(rt: Tokio, tasks: &Supervisor) -> Result<(), ConfigError> {
     let last_id = Arc::new(Mutex::new(0));
-    tasks.try_spawn_every("export", Duration::from_secs(60), async move || {
+    tasks.try_spawn_every("export", Duration::from_mins(1), async move || {
         let mut last_id = last_id.lock().await;
         *last_id = timeout(&rt, Duration::from_secs(30), export_after(*last_id)).await??;
         anyhow::Ok(())

@@ -30,7 +30,7 @@ async fn main() -> anyhow::Result<()> {
         crm.put(id, format!("customer {id}"))?;
     }
 
-    let stale = crm.flush(Duration::from_secs(60)).await;
+    let stale = crm.flush(Duration::from_mins(1)).await;
     anyhow::ensure!(stale.is_empty(), "not synced: {stale:?}");
     Ok(())
 }

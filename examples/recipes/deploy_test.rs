@@ -20,7 +20,7 @@ use mtaio::{CancellationToken, RuntimeExt};
 use mtaio_jobs::{Job, JobExt, JobQueue, MemoryStore};
 use mtaio_sim::Sim;
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 /// Your mock. It records the amount of each refund, or `None` for a whole order.
 type Bank = Arc<Mutex<Vec<Option<u64>>>>;

@@ -35,7 +35,7 @@ impl JobKind for Delivery {
 
     fn configure(queue: JobQueueBuilder<Self>) -> JobQueueBuilder<Self> {
         queue
-            .timeout(Duration::from_secs(60))
+            .timeout(Duration::from_mins(1))
             .wait_out_outages(MAX_AGE) // While a customer is down, its jobs keep their attempts.
             .max_running_per_group(16) // Run more workers than this, such as 64.
             .max_jobs_per_group(100_000) // One customer can't fill the queue,

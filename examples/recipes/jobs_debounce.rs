@@ -18,7 +18,7 @@ impl JobKind for Reindex {
 
     /// Runs 10 s after the last edit, but at most 5 min after the first.
     fn prepare<'a>(&self, push: Push<'a, Self>) -> Push<'a, Self> {
-        push.id(self.page).delay(Duration::from_secs(10)).replace_within(Duration::from_secs(300))
+        push.id(self.page).delay(Duration::from_secs(10)).replace_within(Duration::from_mins(5))
     }
 }
 

@@ -15,7 +15,7 @@ use mtaio_jobs::{FileStore, Job, JobQueue};
 
 async fn greet(rt: &impl Runtime, template: &str, stop: &CancellationToken) -> anyhow::Result<()> {
     let greetings = JobQueue::<String>::builder("greetings")
-        .timeout(Duration::from_secs(60))
+        .timeout(Duration::from_mins(1))
         .build(rt, FileStore::open("jobs.db")?)?;
     greetings.push(&"Ada".to_owned()).await?;
 

@@ -40,7 +40,7 @@ async fn main() -> anyhow::Result<()> {
         .time_zone("Europe/Berlin")
         // Only the latest report matters. If each run has its own work, as in billing, use `Queue`.
         .overlap(Overlap::Skip)
-        .timeout(Duration::from_secs(3_600));
+        .timeout(Duration::from_hours(1));
     let service = ResourceScope::new(&rt).run(async |scope| {
         scope.add_task("workers", |stop| jobs.workers(4, ()).schedule(nightly).until(&stop));
         scope.serve_until(signal, Duration::from_secs(9)).await;

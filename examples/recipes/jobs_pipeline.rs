@@ -19,7 +19,7 @@ async fn main() -> anyhow::Result<()> {
     tracing_subscriber::fmt::init(); // Logs failed attempts and dead jobs.
     let rt = Tokio::current()?;
     let images = JobQueue::<String>::builder("images")
-        .timeout(Duration::from_secs(300)) // For all stages, and the waits between them.
+        .timeout(Duration::from_mins(5)) // For all stages, and the waits between them.
         .build(&rt, FileStore::open("jobs.db")?)?;
     let stop = CancellationToken::new();
     stop.cancel_on(&rt, shutdown_signal()?);

@@ -26,7 +26,7 @@ fn main() -> anyhow::Result<()> {
     mtaio_smol::block_on(async |rt| {
         let jobs = Jobs::builder(&rt, FileStore::open("jobs.db")?)
             // A job that hangs is retried too.
-            .defaults(|queue| queue.timeout(Duration::from_secs(60)))
+            .defaults(|queue| queue.timeout(Duration::from_mins(1)))
             .register(send)
             .build()?;
         jobs.push(&Receipt { order: 17 }).id("order-17").await?; // The id deduplicates pushes.

@@ -36,7 +36,7 @@ fn main() -> anyhow::Result<()> {
 
 async fn serve(rt: Tokio) -> anyhow::Result<()> {
     let jobs = Jobs::builder(&rt, FileStore::open("jobs.db")?)
-        .defaults(|queue| queue.timeout(Duration::from_secs(60)))
+        .defaults(|queue| queue.timeout(Duration::from_mins(1)))
         .register(send)
         .build()?;
 

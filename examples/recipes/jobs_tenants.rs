@@ -27,14 +27,14 @@ impl JobKind for Delivery {
             .max_jobs_per_group(100_000) // Rejects this tenant's pushes before the queue is full.
             .max_dead_per_group(1_000) // The same for its dead jobs.
             .timeout(Duration::from_secs(30)) // A job that hangs counts toward the limits.
-            .max_age(Duration::from_secs(86_400)) // A snooze uses no attempt, so only this ends it.
+            .max_age(Duration::from_hours(24)) // A snooze uses no attempt, so only this ends it.
     }
 }
 
 /// The tenant's server responded with 429. Holds back all of its deliveries, not just this one.
 async fn back_off(jobs: &Jobs, job: &Job<Delivery>, retry_after: Duration) -> anyhow::Result<()> {
     // The server can ask for any delay, from none to decades.
-    let delay = retry_after.clamp(Duration::from_secs(1), Duration::from_secs(3_600));
+    let delay = retry_after.clamp(Duration::from_secs(1), Duration::from_hours(1));
     if let Some(tenant) = job.group() {
         jobs.queue::<Delivery>()?.group(tenant).pause_for(delay).await?;
     }

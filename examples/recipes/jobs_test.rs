@@ -39,7 +39,7 @@ async fn follow_up(job: Job<FollowUp>, app: Arc<App>) -> anyhow::Result<()> {
 }
 
 async fn sign_up(app: &App, user: &str) -> anyhow::Result<()> {
-    app.jobs.push(&FollowUp { user: user.into() }).delay(Duration::from_secs(86_400)).await?;
+    app.jobs.push(&FollowUp { user: user.into() }).delay(Duration::from_hours(24)).await?;
     Ok(())
 }
 

@@ -48,7 +48,7 @@ impl JobKind for Signal {
     const NAME: &str = "signal";
 
     fn configure(queue: JobQueueBuilder<Self>) -> JobQueueBuilder<Self> {
-        queue.remember(Duration::from_secs(30 * 86_400), 1_000_000)
+        queue.remember(Duration::from_hours(30 * 24), 1_000_000)
     }
 }
 

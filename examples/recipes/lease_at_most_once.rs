@@ -13,13 +13,13 @@ async fn main() -> anyhow::Result<()> {
     let rt = Tokio::current()?;
     let node = RedisNode::builder("redis://localhost".parse()?).connect(&rt)?;
     let reports =
-        Once::builder(&node, "reports").ttl(Duration::from_secs(2 * 86_400)).build(&rt)?;
+        Once::builder(&node, "reports").ttl(Duration::from_hours(2 * 24)).build(&rt)?;
 
     let Some(claim) = reports.claim("2026-12-24").await? else {
         return Ok(()); // Another instance has it.
     };
     // A timeout returns here, and keeps the claim.
-    let sent = timeout(&rt, Duration::from_secs(60), send_report()).await?;
+    let sent = timeout(&rt, Duration::from_mins(1), send_report()).await?;
     if let Err(error) = sent {
         claim.release().await?;
         return Err(error);

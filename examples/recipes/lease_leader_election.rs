@@ -36,7 +36,7 @@ async fn lead(rt: Tokio, stop: CancellationToken, fence: u64) -> anyhow::Result<
             Ok(false) => anyhow::bail!("the database rejected fencing token {fence}"),
             Err(error) => eprintln!("the invoices were not sent: {error:#}"),
         }
-        stop.run_until_cancelled(rt.sleep(Duration::from_secs(60))).await;
+        stop.run_until_cancelled(rt.sleep(Duration::from_mins(1))).await;
     }
     Ok(())
 }

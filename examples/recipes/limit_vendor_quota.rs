@@ -54,7 +54,7 @@ async fn main() -> anyhow::Result<()> {
 async fn post(text: &str) -> anyhow::Result<Reply> {
     // Your request.
     Ok(if text.starts_with("Sale") {
-        Reply::RetryAfter(Duration::from_secs(60))
+        Reply::RetryAfter(Duration::from_mins(1))
     } else {
         Reply::Sent
     })

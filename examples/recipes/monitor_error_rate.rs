@@ -22,7 +22,7 @@ async fn main() -> anyhow::Result<()> {
     let registry = Registry::new();
     registry.watch_runtime("main", &rt)?;
 
-    let minute = Duration::from_secs(60);
+    let minute = Duration::from_mins(1);
     let requests = || Signal::increase("http_server_requests_total", minute);
     let with_status = |statuses: &str| requests().matching("status", statuses);
     let share = |name: &str, failures: Signal, bound: f64| {

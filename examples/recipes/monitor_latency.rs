@@ -12,7 +12,7 @@ use mtaio::monitor::{Rule, Signal};
 use std::time::Duration;
 
 fn slow_requests() -> Rule {
-    let minute = Duration::from_secs(60);
+    let minute = Duration::from_mins(1);
     let p99 = Signal::recent_percentile("http_server_request_seconds", 99.0, minute);
     Rule::above("slow", p99, 1.0)
         .message("the p99 latency is high, in seconds")

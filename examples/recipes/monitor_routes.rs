@@ -5,7 +5,7 @@ use mtaio::monitor::{Rule, Signal};
 use std::time::Duration;
 
 fn failing_routes() -> [Rule; 2] {
-    let minute = Duration::from_secs(60);
+    let minute = Duration::from_mins(1);
     let requests = || Signal::increase("http_server_requests_total", minute).sum_by(&["route"]);
     let share = |name: &str, statuses: &str, bound: f64| {
         let failures = requests().matching("status", statuses);

@@ -20,7 +20,7 @@ async fn relay(rt: Tokio, rounds: Counter) -> anyhow::Result<()> {
 }
 
 fn relay_stops() -> Rule {
-    let minute = Duration::from_secs(60);
+    let minute = Duration::from_mins(1);
     Rule::below("relay_stopped", Signal::increase("relay_rounds_total", minute), 1.0)
         .for_at_least(4 * minute) // Well above your longest healthy round.
         .message("the relay completes no round")

@@ -31,7 +31,7 @@ async fn send_digests(rt: Tokio, notices: impl Stream<Item = Notice> + Send) -> 
     };
 
     let digests = pipeline::<anyhow::Error>()
-        .batch(Batch::size(50).within(Duration::from_secs(600)).concurrency(16), send)
+        .batch(Batch::size(50).within(Duration::from_mins(10)).concurrency(16), send)
         .by_key(10_000, |notice| notice.user) // With more users, the oldest digest goes out early.
         .max_weight(100_000, |notice| notice.text.len())
         // A digest that fails would be lost, so keep it whatever the error, even in an outage.

@@ -15,7 +15,7 @@ use mtaio_tokio::Tokio;
 async fn convert(rt: &Tokio, segments: u32) -> anyhow::Result<u64> {
     let clock = rt.clone();
     let try_upload =
-        async move |segment| timeout(&clock, Duration::from_secs(300), upload(segment)).await?;
+        async move |segment| timeout(&clock, Duration::from_mins(5), upload(segment)).await?;
     let video = pipeline::<anyhow::Error>()
         .map_async(Parallel::ordered(4), encode)
         .then(try_upload)

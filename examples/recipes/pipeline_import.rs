@@ -16,7 +16,7 @@ use mtaio_tokio::Tokio;
 async fn import(rt: Tokio, rows: impl Stream<Item = io::Result<u64>> + Send) -> anyhow::Result<()> {
     let retry = Retry::constant(Duration::from_millis(250))
         .unlimited_attempts()
-        .max_time(Duration::from_secs(120));
+        .max_time(Duration::from_mins(2));
     // If you add a circuit breaker, give the retry `wait_for_breaker`.
     let policy = Policy::builder(&rt)
         .retry(retry.unless_permanent().build()?)

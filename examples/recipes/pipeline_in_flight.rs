@@ -16,7 +16,7 @@ async fn main() -> anyhow::Result<()> {
     // A download that hangs would stop the run once nine segments are waiting behind it.
     let policy = Policy::builder(&rt)
         .retry(Retry::builder().unless_permanent().build()?)
-        .timeout(Duration::from_secs(60))
+        .timeout(Duration::from_mins(1))
         .build()?;
     let video = pipeline::<anyhow::Error>()
         .map_async(Parallel::ordered(4).lookahead(10), async move |segment| {

@@ -20,7 +20,7 @@ use mtaio::time::timeout;
 use mtaio::{CancellationToken, Runtime};
 
 /// A call that hangs would block the batches behind it.
-const LIMIT: Duration = Duration::from_secs(60);
+const LIMIT: Duration = Duration::from_mins(1);
 
 #[derive(Clone)]
 struct Chunk {

@@ -31,7 +31,7 @@ async fn upload_in_two_runs(
     files: impl Stream<Item = PathBuf> + Send,
 ) -> [RunReport<io::Error>; 2] {
     let mut files = pin!(files);
-    let first = uploads.run(rt, &mut files).within(Duration::from_secs(60)).await;
+    let first = uploads.run(rt, &mut files).within(Duration::from_mins(1)).await;
     // After a failure or a drain timeout, resume from your last commit instead. Stages read ahead,
     // so the first run may have taken items that it never finished.
     [first, uploads.run(rt, &mut files).await]

@@ -30,7 +30,7 @@ async fn ship(rt: &impl Runtime, lines: impl Stream<Item = Line> + Send) -> anyh
         let breaker = CircuitBreaker::builder(rt)
             .window(3)
             .failure_rate(1.0)
-            .open_for(Duration::from_secs(60))
+            .open_for(Duration::from_mins(1))
             .probes(1);
         Policy::builder(rt)
             .retry(Retry::constant(Duration::from_secs(2)).give_up_if(is_rejection).build()?)

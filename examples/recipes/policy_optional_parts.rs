@@ -42,7 +42,7 @@ async fn main() -> anyhow::Result<()> {
 /// Your backends.
 async fn fetch(part: &str) -> anyhow::Result<String> {
     if part == "offers" {
-        tokio::time::sleep(Duration::from_secs(60)).await;
+        tokio::time::sleep(Duration::from_mins(1)).await;
     }
     Ok(format!("the {part}"))
 }

@@ -18,7 +18,7 @@ fn users(
     let shared = DistributedCache::<u32, String>::builder()
         .node("cache-1", node)
         .namespace("users")
-        .default_ttl(Duration::from_secs(3_600))
+        .default_ttl(Duration::from_hours(1))
         .build(rt)?;
     LayeredCache::builder(&shared)
         .invalidations(changes)

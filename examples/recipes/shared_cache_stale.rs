@@ -15,17 +15,17 @@ fn main() -> anyhow::Result<()> {
         let shared = DistributedCache::<u32, u64>::builder()
             .namespace("prices")
             .node("cache-1", MemoryNode::new(&rt, 64 << 20)?)
-            .default_ttl(Duration::from_secs(60))
+            .default_ttl(Duration::from_mins(1))
             .build(&rt)?;
         let prices = LayeredCache::builder(&shared)
             .local_ttl(Duration::from_secs(1))
             // This can serve a value that was removed during an outage, so leave it off for
             // sessions and permissions.
-            .stale_on_error(Duration::from_secs(3_600))
+            .stale_on_error(Duration::from_hours(1))
             .build()?;
         prices.get_or_load(&7, async || io::Result::Ok(Some(42))).await.flatten_err()?;
 
-        rt.sleep(Duration::from_secs(600)).await; // The value expires, and the origin goes down.
+        rt.sleep(Duration::from_mins(10)).await; // The value expires, and the origin goes down.
         let price =
             prices.get_or_load(&7, async || Err(io::Error::other("down"))).await.flatten_err()?;
         assert_eq!(price, Some(42));

@@ -17,15 +17,15 @@ async fn test_commit(rt: Tokio) -> anyhow::Result<()> {
     let scope = ResourceScope::new(&rt);
     let retry =
         Retry::constant(Duration::from_secs(5)).max_attempts(10).unless_permanent().build()?;
-    let policy = Policy::builder(&rt).retry(retry).timeout(Duration::from_secs(60)).build()?;
+    let policy = Policy::builder(&rt).retry(retry).timeout(Duration::from_mins(1)).build()?;
     let clock = rt.clone();
-    let create = async move { timeout(&clock, Duration::from_secs(600), create_machine()).await? };
+    let create = async move { timeout(&clock, Duration::from_mins(10), create_machine()).await? };
     let delete =
         async move |machine| policy.run(|_attempt| delete_machine(machine)).await.flatten_err();
 
     let tests = scope.run(async |scope| {
         let machine = scope.add_opening("machine", create, delete).await?;
-        timeout(&rt, Duration::from_secs(3_600), run_tests(*machine)).await?
+        timeout(&rt, Duration::from_hours(1), run_tests(*machine)).await?
     });
     tests.await.into_result().flatten_err()
 }

@@ -45,7 +45,7 @@ async fn serve(rt: Tokio) -> Result<()> {
     let statuses = Statuses::builder().node("cache-1", cache_node(&rt)?);
     let statuses = statuses.namespace("statuses").build(&rt)?;
     let jobs = Jobs::builder(&rt, job_store()?)
-        .defaults(|queue| queue.timeout(Duration::from_secs(60)))
+        .defaults(|queue| queue.timeout(Duration::from_mins(1)))
         .register(ship)
         .build()?;
     let app = Router::new().route("/orders", post(place_order)).with_state(jobs.clone());

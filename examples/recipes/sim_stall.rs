@@ -24,7 +24,7 @@ async fn times_out(rt: Sim) -> anyhow::Result<bool> {
     });
     rt.sleep(Duration::from_millis(40)).await;
 
-    api.stall(Duration::from_secs(60));
+    api.stall(Duration::from_mins(1));
     server.write_all(b"42").await?; // The reply arrives in time.
     Ok(call.await?.is_err())
 }

@@ -27,7 +27,7 @@ async fn fulfill(order: Job<Order>, app: Arc<App>) -> Result<()> {
     let reference =
         order.step("reference", async |step| anyhow::Ok(step.idempotency_key())).await?;
     order.step("charge", |_| charge_once(&app, &reference)).await?;
-    order.sleep("cooling-off", Duration::from_secs(3_600)).await?;
+    order.sleep("cooling-off", Duration::from_hours(1)).await?;
 
     if !order.step("check-stock", |_| app.is_in_stock(&order.item)).await? {
         return Err(JobError::Cancelled.into());
@@ -58,7 +58,7 @@ async fn undo(order: Job<Order>, app: Arc<App>) -> Result<()> {
 
 fn jobs(rt: &impl mtaio::Runtime, store: FileStore) -> Result<Jobs<Arc<App>>> {
     // Without a timeout, a step that hangs would also block its undo.
-    let jobs = Jobs::builder(rt, store).defaults(|queue| queue.timeout(Duration::from_secs(60)));
+    let jobs = Jobs::builder(rt, store).defaults(|queue| queue.timeout(Duration::from_mins(1)));
     Ok(jobs.register(fulfill).on_cancel(undo).build()?)
 }
 

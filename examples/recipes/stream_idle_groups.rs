@@ -24,7 +24,7 @@ async fn save_all(
         .map(Ok)
         // A limit of `n` groups could hang once there are `n` keys.
         .try_for_each_concurrent(None, async |document| {
-            let mut updates = pin!(document.timed(rt).timeout_each(Duration::from_secs(60))?);
+            let mut updates = pin!(document.timed(rt).timeout_each(Duration::from_mins(1))?);
             while let Some(Ok((id, text))) = updates.next().await {
                 // A call that hangs would stop all groups, once its own group is full.
                 timeout(rt, Duration::from_secs(10), save(id, text)).await??;

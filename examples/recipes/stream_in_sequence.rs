@@ -34,7 +34,7 @@ use mtaio_redis::RedisNode;
 use mtaio_redis::stream::{Consumer, Entry, FieldError};
 use mtaio_tokio::{Tokio, shutdown_signal};
 
-const TIMEOUT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_mins(1);
 
 struct Order {
     id: String,

@@ -66,7 +66,7 @@ fn router(rt: &impl Runtime, registry: &Registry, hosts: Vec<String>) -> anyhow:
 
     let max_wait = Duration::from_secs(20);
     let limiter = move |rt: &_, limit| ConcurrencyLimiter::new(rt, limit)?.max_wait(max_wait);
-    let day = Window::Fixed(Duration::from_secs(86_400));
+    let day = Window::Fixed(Duration::from_hours(24));
     let rt = DynRuntime::new(rt);
     let metrics = MetricsLayer::new(&rt, registry, |_| "/chat")?.cover_bodies(registry)?;
     let app = App {

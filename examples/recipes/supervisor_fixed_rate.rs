@@ -12,7 +12,7 @@ use mtaio::{CancellationToken, ConfigError, Runtime};
 use mtaio_tokio::Tokio;
 
 fn schedule_sync(rt: Tokio, tasks: &Supervisor) -> Result<Trigger, ConfigError> {
-    let minute = Duration::from_secs(60);
+    let minute = Duration::from_mins(1);
     tasks.try_spawn_at_fixed_rate("stock sync", rt.now(), minute, async move || {
         timeout(&rt, 5 * minute, sync_stock()).await? // A run that hangs would stop all later ones.
     })

@@ -22,7 +22,7 @@ async fn main() -> anyhow::Result<()> {
 
     let clock = rt.clone();
     tasks.try_spawn("shipping", move || ship_orders(clock.clone(), stop.clone()));
-    tasks.try_spawn_every("price refresh", Duration::from_secs(60), async move || {
+    tasks.try_spawn_every("price refresh", Duration::from_mins(1), async move || {
         timeout(&rt, LIMIT, fetch_prices()).await?
     })?;
 

@@ -17,7 +17,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         let (rt, stop) = (rt.clone(), stop.clone());
         let task = move || serve(rt.clone(), stop.clone(), tenant);
         // If a tenant's supervisor fails, it starts again 10 minutes later.
-        service.try_spawn_every(tenant, Duration::from_secs(600), task)?;
+        service.try_spawn_every(tenant, Duration::from_mins(10), task)?;
     }
     Ok(service.run_until(shutdown_signal()?, Duration::from_secs(8)).await?)
 }

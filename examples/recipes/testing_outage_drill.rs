@@ -85,6 +85,6 @@ async fn refresh_prices(supplier: Outage) {
     loop {
         // Without this timeout, the test fails.
         let _ = timeout(Duration::from_secs(30), supplier.clone().call()).await;
-        sleep(Duration::from_secs(60)).await;
+        sleep(Duration::from_mins(1)).await;
     }
 }

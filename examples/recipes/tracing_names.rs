@@ -16,7 +16,7 @@ async fn main() -> anyhow::Result<()> {
     let supplier = Policy::standard(&rt, LogErrors(UnlessPermanent)).named("supplier")?;
     let prices = TtlCache::<u32, u32>::builder(1_000)
         .name("prices")
-        .stale_on_error(Duration::from_secs(600))
+        .stale_on_error(Duration::from_mins(10))
         .build(&rt)?;
 
     // A retry logs `policy="supplier"`, and a stale value logs `cache="prices"`.

@@ -15,7 +15,7 @@ use mtaio::{GiveUp, ResourceScope, Runtime, TtlCache};
 use reqwest::Client;
 
 const SECOND: Duration = Duration::from_secs(1);
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 struct Prices {
     cache: TtlCache<String, Option<u32>>,

@@ -11,7 +11,7 @@ use mtaio::batch::BatchWriter;
 async fn store(rows: &BatchWriter<String>, records: &[String], end: u64) -> anyhow::Result<()> {
     // A long run of invalid records takes 30 s, and a call per record. A consumer whose writes have
     // less than twice that time can retry its chunk many times.
-    let writes = records.iter().map(|record| rows.write(record.clone(), Duration::from_secs(600)));
+    let writes = records.iter().map(|record| rows.write(record.clone(), Duration::from_mins(10)));
     for (record, result) in records.iter().zip(join_all(writes).await) {
         match result {
             Err(error) if error.is_invalid() => eprintln!("skipped: {record}"), // Or save it.

@@ -20,7 +20,7 @@ use crate::choice::{Chance, Choices, Stream};
 /// const HARSH: Faults = Faults::new()
 ///     .spurious_polls(0.1)
 ///     .late_timers(Duration::from_millis(5))
-///     .wall_clock_jumps(Duration::from_secs(60));
+///     .wall_clock_jumps(Duration::from_mins(1));
 ///
 /// Sim::explore(Explore::new().faults(HARSH), |rt| async move {
 ///     let start = rt.now();
@@ -43,7 +43,7 @@ pub struct Faults {
 /// The number of distinct delays and jumps. It is small to keep replays readable.
 pub(crate) const GRADES: u64 = 1_000;
 
-const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+const YEAR: Duration = Duration::from_hours(365 * 24);
 
 impl Faults {
     /// Returns a configuration with all faults disabled.

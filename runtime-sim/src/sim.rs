@@ -28,7 +28,7 @@ use crate::{Explore, Explored, Failure, RunUntilStalled, SimSleep};
 /// use mtaio::{Runtime, RuntimeExt};
 /// use mtaio_sim::Sim;
 ///
-/// const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+/// const DAY: Duration = Duration::from_hours(24);
 ///
 /// Sim::run(1, |rt| async move {
 ///     let start = rt.now();
@@ -189,7 +189,7 @@ impl Sim {
     /// use mtaio_sim::Sim;
     ///
     /// Sim::run(1, |rt| async move {
-    ///     let sleep = rt.sleep(Duration::from_secs(60));
+    ///     let sleep = rt.sleep(Duration::from_mins(1));
     ///     let sleeper = rt.spawn(sleep);
     ///     rt.advance(Duration::from_secs(59)).await;
     ///     assert!(!sleeper.is_finished());

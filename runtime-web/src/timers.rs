@@ -20,7 +20,7 @@ use crate::runtime::now;
 pub(crate) const TICK: Duration = Duration::from_millis(1);
 
 /// The longest timer. JavaScript fires a timer of more than 24 days immediately.
-const MAX_DELAY: Duration = Duration::from_secs(24 * 60 * 60);
+const MAX_DELAY: Duration = Duration::from_hours(24);
 
 /// A sleep that is overdue by more than this no longer delays later sleeps, because its timer may have been cancelled
 /// when its request ended.

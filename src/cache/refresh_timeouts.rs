@@ -11,7 +11,7 @@ use crate::config::MAX_DURATION;
 use crate::sync::lock;
 
 /// The timeout of a key whose refreshes have never reached it.
-const MIN_TIMEOUT: Duration = Duration::from_secs(60);
+const MIN_TIMEOUT: Duration = Duration::from_mins(1);
 
 /// How many keys can have a longer timeout. A key that loses its place starts again.
 const MAX_KEYS: usize = 65_536;

@@ -180,7 +180,7 @@ impl CancellationToken {
     /// # mtaio_sim::Sim::run(0, |rt| async move {
     /// let stop = CancellationToken::new();
     /// // In a service: `stop.cancel_on(&rt, mtaio_tokio::shutdown_signal()?)`.
-    /// stop.cancel_on(&rt, rt.sleep(Duration::from_secs(60)));
+    /// stop.cancel_on(&rt, rt.sleep(Duration::from_mins(1)));
     /// stop.cancelled().await;
     /// # });
     /// ```

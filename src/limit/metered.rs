@@ -12,7 +12,7 @@ use crate::log;
 use crate::macros::debug_shows;
 
 /// The maximum length of a limiter's pause: one hour. Longer pauses are capped.
-pub const MAX_PAUSE: Duration = Duration::from_secs(60 * 60);
+pub const MAX_PAUSE: Duration = Duration::from_hours(1);
 
 /// Rejects a maximum pause that is zero, or that a limiter would cap anyway.
 pub(crate) fn check_pause(field: &'static str, max: Duration) -> Result<(), ConfigError> {

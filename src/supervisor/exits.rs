@@ -15,7 +15,7 @@ use crate::retryable::verdict::verdicts;
 const MIN_OUTAGE_DELAY: Duration = Duration::from_secs(1);
 
 /// The shortest run that ends an outage, however low `healthy_after` is.
-pub(super) const MIN_RECOVERY: Duration = Duration::from_secs(60);
+pub(super) const MIN_RECOVERY: Duration = Duration::from_mins(1);
 
 /// The recent exits of one task.
 pub(super) struct Exits {

@@ -94,7 +94,7 @@ async fn shared_caches<R: Runtime>(rt: R) {
     let shared =
         DistributedCache::<String, u32>::builder().namespace("mtaio").node("cache-1", node.clone());
     let shared = shared.tags_of(|_, _| ["all"]).build(&rt).unwrap();
-    let near = LayeredCache::builder(&shared).local_ttl(Duration::from_secs(60)).build().unwrap();
+    let near = LayeredCache::builder(&shared).local_ttl(Duration::from_mins(1)).build().unwrap();
     let database = Arc::new(Database(1));
     request(&rt, &(near, database), |(near, database)| async move {
         let name = "ada".to_owned();
@@ -405,7 +405,7 @@ async fn scopes_and_observables<R: Runtime>(rt: R) {
             scope.add_opening("file", async { Ok::<_, Infallible>("a") }, async |_| {}).await?;
             scope.add_task("server", async |stop| stop.cancelled().await);
             scope.add_task("feeds", |stop| Supervisor::new(&rt, &stop));
-            scope.serve_until(async {}, Duration::from_secs(60)).await;
+            scope.serve_until(async {}, Duration::from_mins(1)).await;
             Ok::<_, Infallible>(name.len())
         });
         assert_eq!(outcome.await.into_result().unwrap(), 3);

@@ -13,8 +13,8 @@ use crate::profiler::by_hand;
 use crate::reference::{self, Seen, Told};
 
 const PERIOD: Duration = Duration::from_secs(15);
-const MINUTE: Duration = Duration::from_secs(60);
-const HOUR: Duration = Duration::from_secs(60 * 60);
+const MINUTE: Duration = Duration::from_mins(1);
+const HOUR: Duration = Duration::from_hours(1);
 const SERIES: usize = 4;
 
 /// The values of all series at each reading.

@@ -12,7 +12,7 @@ use mtaio_test::in_virtual_time;
 use crate::monitor::{SECOND, sim};
 use crate::unreadable::source;
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 fn builder(rt: &impl Runtime, registry: &Registry, signals: &[Signal]) -> MonitorBuilder {
     let rules = signals.iter().map(|signal| Rule::above(signal.to_string(), signal.clone(), 0.5));

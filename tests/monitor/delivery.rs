@@ -12,7 +12,7 @@ use mtaio_test::{in_virtual_time, on_every_runtime};
 
 use crate::monitor::{SECOND, sim};
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 type Error = Box<dyn std::error::Error + Send + Sync>;
 

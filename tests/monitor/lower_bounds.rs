@@ -8,7 +8,7 @@ use mtaio_sim::Sim;
 
 use crate::monitor::SECOND;
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 /// Counts one request a second, on the route that `traffic` returns. Returns the second at which
 /// `rule` first fires.

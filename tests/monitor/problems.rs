@@ -14,7 +14,7 @@ use mtaio::{CancellationToken, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 
 const SECOND: Duration = Duration::from_secs(1);
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 type Report = dyn Fn(&mut Collection) + Send;
 

@@ -15,7 +15,7 @@ use mtaio::{CancellationToken, Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 
 const SECOND: Duration = Duration::from_secs(1);
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 /// The values of a metric in `stats`.
 fn read<S: Stats + Clone + Send + Sync + 'static>(stats: S, metric: &str) -> Vec<f64> {

@@ -50,7 +50,7 @@ fn an_alert_repeats_each_minute_even_if_readings_are_slightly_late() {
     Sim::run(0, async |rt| {
         let registry = Registry::new();
         let errors = registry.gauge("errors", "Errors.").unwrap();
-        let minute = Duration::from_secs(60);
+        let minute = Duration::from_mins(1);
         let rule = |name| Rule::above(name, Signal::value("errors"), 100.0);
         let times = Arc::new(Mutex::new(Vec::new()));
         let push = Arc::clone(&times);

@@ -81,7 +81,7 @@ fn growth_since(
 mod tests {
     use super::*;
 
-    const MINUTE: Duration = Duration::from_secs(60);
+    const MINUTE: Duration = Duration::from_mins(1);
 
     fn at(minute: u32) -> Instant {
         Instant::ZERO + MINUTE * minute

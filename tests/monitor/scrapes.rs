@@ -7,7 +7,7 @@ use mtaio::RuntimeExt;
 use mtaio::monitor::{HistogramOptions, Registry};
 use mtaio_sim::Sim;
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 #[test]
 fn a_scrape_has_the_same_text_as_a_snapshot() {

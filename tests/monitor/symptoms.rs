@@ -15,7 +15,7 @@ use mtaio_sim::Sim;
 use serde_json::Value;
 
 const SECOND: Duration = Duration::from_secs(1);
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 const NOTHING: [&str; 0] = [];
 
 struct Service {

@@ -9,7 +9,7 @@ use mtaio_sim::Sim;
 use mtaio_test::in_virtual_time;
 
 const SECOND: Duration = Duration::from_secs(1);
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 in_virtual_time! { seeds = 1;
     an_error_rate_and_a_traffic_rule_report_each_incident_once,

@@ -95,7 +95,7 @@ const fn at(secs: u64) -> Instant {
 
 /// A histogram with a window of a minute, used for the first time now.
 fn minute(rt: &ByHand) -> Histogram {
-    let options = HistogramOptions::new().window(rt, Duration::from_secs(60));
+    let options = HistogramOptions::new().window(rt, Duration::from_mins(1));
     let histogram = Histogram::new(&options).unwrap();
     assert!(histogram.recent().is_empty());
     histogram

@@ -149,7 +149,7 @@ fn put_and_shut_down(words: &str) -> Result<Task<Result<f64, FlushError>>, JsErr
     }
 
     Ok(Web.spawn(async move {
-        writer.shutdown(Duration::from_secs(60)).await.map(|()| writer.stats().calls as f64)
+        writer.shutdown(Duration::from_mins(1)).await.map(|()| writer.stats().calls as f64)
     }))
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio_util::time::{DelayQueue, delay_queue};
 
 /// Longer than any round, so that only a flush saves a key.
-pub(crate) const QUIET: Duration = Duration::from_secs(60);
+pub(crate) const QUIET: Duration = Duration::from_mins(1);
 
 #[derive(Default)]
 pub(crate) struct ByHand {

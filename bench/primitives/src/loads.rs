@@ -17,7 +17,7 @@ use crate::{Outcome, check, in_tasks, yield_once};
 const PEER: &str = "quick_cache with an expiry";
 
 /// The default time to live.
-const TTL: Duration = Duration::from_secs(300);
+const TTL: Duration = Duration::from_mins(5);
 
 /// So short that an entry has expired when its key is requested again.
 const SHORT_TTL: Duration = Duration::from_micros(1);

@@ -19,7 +19,7 @@ use crate::harness::{Benchmark, Side};
 use crate::hosts::Host;
 use crate::{Outcome, check};
 
-const LONG: Duration = Duration::from_secs(60);
+const LONG: Duration = Duration::from_mins(1);
 
 /// A multiple of each size.
 const OPERATIONS: u64 = 20_000;

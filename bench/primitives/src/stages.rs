@@ -18,7 +18,7 @@ use crate::hosts::Host;
 use crate::{Outcome, check};
 
 /// Longer than any round: this timer never fires.
-const LONG: Duration = Duration::from_secs(60);
+const LONG: Duration = Duration::from_mins(1);
 
 /// The unread items that a group can hold.
 const GROUP_CAPACITY: usize = 64;

@@ -12,7 +12,7 @@ use crate::harness::{Benchmark, Side, TokioHost};
 use crate::{Outcome, in_tasks};
 
 /// Longer than any round: this timer never fires.
-const LONG: Duration = Duration::from_secs(60);
+const LONG: Duration = Duration::from_mins(1);
 
 /// A multiple of each size, so that every batch fills.
 const CALLS: u64 = 20_000;

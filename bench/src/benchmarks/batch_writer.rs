@@ -18,7 +18,7 @@ use crate::harness::{Benchmark, Outcome, Side, Target, TokioHost};
 const BATCH: usize = 100;
 const ROOM: usize = 10_000;
 const ITEMS: u64 = 100_000;
-const LIMIT: Duration = Duration::from_secs(60);
+const LIMIT: Duration = Duration::from_mins(1);
 
 /// A producer that never waits yields after this many items, as if it had served a request.
 const BURST: u64 = 100;

@@ -17,7 +17,7 @@ use crate::harness::{Benchmark, Outcome, Side, Target, TokioHost};
 
 const KEYS: u64 = 100_000;
 const NEAR_KEYS: u64 = 100;
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+const DAY: Duration = Duration::from_hours(24);
 const INTEGER_TARGET: Target = Target::Cpu(1.4);
 const TTL_TARGET: Target = Target::Cpu(0.8);
 const STRING_TARGET: Target = Target::Cpu(1.25);

@@ -15,7 +15,7 @@ use crate::harness::{Benchmark, Target, TokioHost};
 use crate::smol_host::smol_side;
 
 /// Longer than any round: this timer never fires.
-const LONG: Duration = Duration::from_secs(60);
+const LONG: Duration = Duration::from_mins(1);
 
 pub(super) fn list_hot_paths<'a>(catalog: &mut Catalog<'a>, host: &'a TokioHost) {
     catalog.add("timeout that waits", || Ok(timeout_that_waits(host, Some(Target::Cpu(0.65)))));

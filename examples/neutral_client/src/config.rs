@@ -15,8 +15,8 @@ impl DirectoryConfig {
     /// Creates the default settings.
     pub const fn new() -> Self {
         Self {
-            ttl: Duration::from_secs(60),
-            stale_on_error: Duration::from_secs(600),
+            ttl: Duration::from_mins(1),
+            stale_on_error: Duration::from_mins(10),
             max_calls: 8,
         }
     }

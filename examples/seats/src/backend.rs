@@ -59,7 +59,7 @@ impl Backend {
             .default_ttl(Self::TTL)
             // Clients choose the keys, so caching `None` would let them evict the stale results.
             .ttl_of(|_, seats: &Option<u32>| seats.is_none().then_some(Duration::ZERO))
-            .stale_on_error(Duration::from_secs(600))
+            .stale_on_error(Duration::from_mins(10))
             .build(rt)?;
         cache
             .invalidate_on(emitter, |change: &AircraftChanged| Invalidate::keys([&change.tailnum]));

@@ -19,7 +19,7 @@ impl Statistics {
 
     /// Prints a line every minute until the service stops.
     pub async fn print_every_minute(self) {
-        let minute = || self.rt.sleep(Duration::from_secs(60));
+        let minute = || self.rt.sleep(Duration::from_mins(1));
         while self.stop.run_until_cancelled(minute()).await.is_some() {
             let stats = self.backend.stats();
             println!("cache: {} hits, {} loads", stats.hits, stats.loads);

@@ -22,7 +22,7 @@ const RUNTIME: &str = "MTAIO_EXAMPLE_RUNTIME";
 const START: &str = "-- the example starts --\n";
 
 const TIMED: &str = "~ ";
-const TIMEOUT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_mins(2);
 
 #[test]
 fn is_correct_on_tokio() {

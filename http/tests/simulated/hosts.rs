@@ -19,7 +19,7 @@ use crate::common::{Reply, Server, get, ms, request};
 fn sent(reply: Reply) -> usize {
     Sim::run(0, async |rt| {
         let layer = ClientLayer::with_policy(&rt, |rt, _| {
-            let quota = WindowLimiter::new(rt, Window::Sliding(Duration::from_secs(86_400)), 100)?;
+            let quota = WindowLimiter::new(rt, Window::Sliding(Duration::from_hours(24)), 100)?;
             let policy = Policy::builder(rt).deadline(ms(100)).rate_limit(&quota);
             policy.pause_on_retry_after(&quota, MAX_PAUSE).build()
         });

@@ -13,7 +13,7 @@ use crate::format::history;
 use crate::store::End;
 use crate::{AttemptOutcome, PastAttempt, log};
 
-const MAX_WAIT: Duration = Duration::from_secs(60 * 60);
+const MAX_WAIT: Duration = Duration::from_hours(1);
 const MIN_DELAY: Duration = Duration::from_secs(1);
 
 impl Attempt {

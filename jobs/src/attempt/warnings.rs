@@ -12,7 +12,7 @@ use crate::sync::lock;
 
 /// This many rejections within a [`MINUTE`] show that a backlog circles through the workers.
 const MANY_REJECTIONS: u32 = 1_000;
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 pub(super) struct Warnings {
     rejections: Mutex<Rejections>,

@@ -36,7 +36,7 @@ use mtaio_runtime::{DynRuntime, Runtime};
 use crate::store::{GroupLimits, JobStore, QueueInfo};
 
 /// A lease or a delay that doesn't end during a test.
-const HOUR: Duration = Duration::from_secs(60 * 60);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// How much a store may round a time, in either direction.
 const ROUNDING: Duration = Duration::from_millis(2);

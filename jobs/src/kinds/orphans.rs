@@ -12,9 +12,9 @@ use crate::queue::internal::InternalQueue;
 use crate::store::{QueueInfo, StoreError};
 
 /// How long a job must have been ready. During a deploy, another release may run the kinds that this one doesn't know.
-const MIN_WAIT: Duration = Duration::from_secs(60);
+const MIN_WAIT: Duration = Duration::from_mins(1);
 
-const INTERVAL: Duration = Duration::from_secs(60 * 60);
+const INTERVAL: Duration = Duration::from_hours(1);
 
 /// The maximum number of queues that one check looks at, without the internal queues of schedules.
 const MAX_QUEUES: usize = 1_000;

@@ -14,7 +14,7 @@ use crate::store::{Filter, JobRecord, JobState, StoreError};
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The age of the oldest dead job is read again after this time, since the store's clock may have jumped.
-const MAX_AGE_INTERVAL: Duration = Duration::from_secs(10 * 60);
+const MAX_AGE_INTERVAL: Duration = Duration::from_mins(10);
 
 /// How many jobs one call removes. The queue's workers wait for each call.
 const BATCH: usize = 250;

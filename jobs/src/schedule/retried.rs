@@ -14,7 +14,7 @@ use crate::store::{Filter, JobRecord, JobState, StoreError};
 
 /// The interval doubles after each search in vain, since the run may just be waiting for a worker.
 const MIN_INTERVAL: Duration = Duration::from_secs(5);
-const MAX_INTERVAL: Duration = Duration::from_secs(5 * 60);
+const MAX_INTERVAL: Duration = Duration::from_mins(5);
 
 /// How many pages one search reads. The jobs that are due first come first.
 const MAX_PAGES: u32 = 100;

@@ -65,7 +65,7 @@ impl Default for GroupLimits {
             max_jobs_per_group: None,
             max_dead_per_group: None,
             rate_per_group: None,
-            max_priority_wait: Duration::from_secs(60),
+            max_priority_wait: Duration::from_mins(1),
         }
     }
 }

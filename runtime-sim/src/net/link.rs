@@ -105,7 +105,7 @@ pub(super) enum How {
 /// A connection can only break during its first `BREAKS` writes.
 const BREAKS: u64 = 127;
 
-const YEAR: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+const YEAR: Duration = Duration::from_hours(365 * 24);
 
 impl Link {
     /// Creates a fast link without faults.

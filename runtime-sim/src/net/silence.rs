@@ -10,10 +10,10 @@ use mtaio_runtime::Instant;
 pub(super) const PROBE_DELAY: Duration = Duration::from_secs(30);
 
 /// How long it takes until all keepalive probes have gone unanswered.
-const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(120);
+const KEEPALIVE_TIMEOUT: Duration = Duration::from_mins(2);
 
 /// How long unacknowledged data is retransmitted. There are no keepalive probes in the meantime.
-const RETRANSMISSION_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+const RETRANSMISSION_TIMEOUT: Duration = Duration::from_mins(15);
 
 /// What one side does while nothing arrives from its peer's host.
 #[derive(Clone, Copy)]

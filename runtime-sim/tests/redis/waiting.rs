@@ -47,7 +47,7 @@ fn consumers_wait_for_entries_first_in_first_out() {
             send(&mut client, &format!("XREADGROUP GROUP g {name} COUNT 1 BLOCK 0 STREAMS s >"))
                 .await;
             send(&mut client, "PING").await;
-            rt.sleep(Duration::from_secs(3_600)).await;
+            rt.sleep(Duration::from_hours(1)).await;
             clients.push(client);
         }
         for (client, value) in clients.iter_mut().zip(["first", "second"]) {

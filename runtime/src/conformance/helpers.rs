@@ -16,7 +16,7 @@ use crate::{Panic, Runtime, RuntimeExt, Task};
 pub(super) const LONG: Duration = Duration::from_secs(5);
 
 /// Longer than any check runs.
-pub(super) const HOUR: Duration = Duration::from_secs(3_600);
+pub(super) const HOUR: Duration = Duration::from_hours(1);
 
 pub(super) const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)

@@ -98,7 +98,7 @@ impl<K, V> DebouncerBuilder<K, V> {
     ///     search.put(id, "Green tea")?;
     /// }
     ///
-    /// let stale = search.flush(Duration::from_secs(60)).await; // Eight calls at a time.
+    /// let stale = search.flush(Duration::from_mins(1)).await; // Eight calls at a time.
     /// anyhow::ensure!(stale.is_empty(), "not indexed: {stale:?}");
     /// # anyhow::Ok(())
     /// # }).unwrap();

@@ -248,7 +248,7 @@ where
     ///
     /// # mtaio_sim::Sim::run(0, |rt| async move {
     /// let index = async |(_id, _title): (u64, &str)| anyhow::Ok(());
-    /// let quiet = Duration::from_secs(60);
+    /// let quiet = Duration::from_mins(1);
     /// let search = Debouncer::builder(&rt, quiet, 5 * quiet).build(index)?;
     /// search.put(7, "Green tea")?;
     ///
@@ -290,7 +290,7 @@ where
     ///
     /// # mtaio_sim::Sim::run(0, |rt| async move {
     /// let save = async |_: (u64, &str)| anyhow::Ok(());
-    /// let quiet = Duration::from_secs(60);
+    /// let quiet = Duration::from_mins(1);
     /// let autosave = Debouncer::builder(&rt, quiet, 5 * quiet).build(save)?;
     /// autosave.put(7, "Hello")?;
     ///

@@ -8,7 +8,7 @@ use mtaio_runtime::Instant;
 use crate::sync::Numbered;
 
 /// After this long, a call is suspected of hanging.
-const HUNG_AFTER: Duration = Duration::from_secs(300);
+const HUNG_AFTER: Duration = Duration::from_mins(5);
 
 /// When each running call began, oldest first.
 #[derive(Default)]

@@ -34,7 +34,7 @@ impl Limits {
             max_pending_weight: None,
             max_retry_time: None,
             timeout: Duration::from_secs(30),
-            max_timeout: Duration::from_secs(360),
+            max_timeout: Duration::from_mins(6),
             backoff: Backoff::exponential(Duration::from_secs(1))
                 .with_max(Duration::from_secs(30))
                 .with_jitter(Jitter::Full),

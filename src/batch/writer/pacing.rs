@@ -18,7 +18,7 @@ const HANG_FACTOR: u32 = 10;
 const MIN_HANG: Duration = Duration::from_secs(10);
 
 /// Calls that have failed for this long may be blocked by an item that `is_invalid` misses.
-const STUCK_AFTER: Duration = Duration::from_secs(600);
+const STUCK_AFTER: Duration = Duration::from_mins(10);
 
 /// How far the oldest items have come.
 #[derive(Clone, Copy)]

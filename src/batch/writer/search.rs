@@ -25,7 +25,7 @@ const SUSPICIOUS_RUN: usize = 3;
 pub(super) const MAX_WAIT: Duration = Duration::from_secs(30);
 
 /// How long a run's backoffs may delay an item that nobody waits for.
-const MAX_AGE: Duration = Duration::from_secs(3_600);
+const MAX_AGE: Duration = Duration::from_hours(1);
 
 /// An overflowing writer discards parts of up to the run's length divided by this.
 const PARTS_PER_RUN: usize = 16;

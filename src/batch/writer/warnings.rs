@@ -12,7 +12,7 @@ use super::receipt::Losses;
 use crate::log;
 
 /// The shortest time between two warnings of one kind.
-pub(super) const LOG_INTERVAL: Duration = Duration::from_secs(60);
+pub(super) const LOG_INTERVAL: Duration = Duration::from_mins(1);
 
 #[derive(Default)]
 pub(super) struct Warnings {

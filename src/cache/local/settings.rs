@@ -56,7 +56,7 @@ impl Default for CacheSettings {
     fn default() -> Self {
         Self {
             capacity: 10_000,
-            default_ttl: Some(Duration::from_secs(300)),
+            default_ttl: Some(Duration::from_mins(5)),
             time_to_idle: None,
             ttl_jitter: 0.1,
             refresh_ahead: None,

@@ -10,7 +10,7 @@ use crate::monitor::metrics::snapshot::{Labels, Pair};
 
 /// How much longer an alert fires if its rule can't read a metric. Without a limit, a source that
 /// has lost a field for good would never resolve it. A pending alert is kept for as long.
-pub(super) const MAX_HOLD: Duration = Duration::from_secs(3_600);
+pub(super) const MAX_HOLD: Duration = Duration::from_hours(1);
 
 /// A series for which a rule's condition has become true.
 pub(crate) struct Active {

@@ -11,7 +11,7 @@ use super::alert::{Alert, AlertState};
 const MAX_WAITING: usize = 1_024;
 
 /// No retry starts later than this after the alert, or its latest repeat, was emitted.
-const MAX_AGE: Duration = Duration::from_secs(3_600);
+const MAX_AGE: Duration = Duration::from_hours(1);
 
 const FIRST_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_BACKOFF: Duration = Duration::from_secs(30);

@@ -15,7 +15,7 @@ use crate::monitor::collecting::late::LATE_METRICS;
 use crate::monitor::metrics::snapshot::{Kind, Labels, Snapshot};
 
 /// How long a program may take to register a metric.
-const GRACE_PERIOD: Duration = Duration::from_secs(300);
+const GRACE_PERIOD: Duration = Duration::from_mins(5);
 
 /// The metrics that no reading has had yet. One that has appeared once is known for good.
 #[derive(Default)]

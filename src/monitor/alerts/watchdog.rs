@@ -17,7 +17,7 @@ const OVERDUE_INTERVALS: u32 = 3;
 const MIN_PATIENCE: Duration = Duration::from_secs(30);
 
 /// The minimum time between two warnings.
-const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+const WARNING_INTERVAL: Duration = Duration::from_mins(1);
 
 /// A shutdown abandons a reading that has waited this long for a thread. A healthy pool needs less,
 /// so a shutdown right after a tick keeps that reading.

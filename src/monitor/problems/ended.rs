@@ -16,10 +16,10 @@ const MAX_EPISODES: usize = 100;
 
 /// A problem that returns within this time continues its episode, like a breaker that reopens.
 /// After a longer time without readings, nobody knows when a problem ended.
-const MAX_BREAK: Duration = Duration::from_secs(60);
+const MAX_BREAK: Duration = Duration::from_mins(1);
 
 /// An outage is over once its breaker has waited this long for a probe. It may never get one.
-const MAX_WAIT_FOR_PROBE: Duration = Duration::from_secs(300);
+const MAX_WAIT_FOR_PROBE: Duration = Duration::from_mins(5);
 
 /// Follows the active problems across readings, and keeps those that disappear.
 #[derive(Default)]

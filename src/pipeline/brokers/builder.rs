@@ -29,7 +29,7 @@ impl<B: Broker> BrokerSource<B> {
     /// [set it](BrokerSourceBuilder::lease).
     pub const fn builder(broker: B) -> BrokerSourceBuilder<B> {
         let backoff = Backoff::exponential(Duration::from_secs(1))
-            .with_max(Duration::from_secs(60 * 60))
+            .with_max(Duration::from_hours(1))
             .with_jitter(Jitter::Equal);
         BrokerSourceBuilder { broker, lease: None, max_attempts: 20, max_deliveries: None, backoff }
     }

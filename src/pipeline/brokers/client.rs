@@ -36,7 +36,7 @@ const MAX_REPLY_TIME: Duration = Duration::from_secs(30);
 const MAX_FAILING_REPLIES: usize = 512;
 
 /// How long, and for how many lost messages at a time, a release is retried.
-const MAX_RELEASE_TIME: Duration = Duration::from_secs(30 * 60);
+const MAX_RELEASE_TIME: Duration = Duration::from_mins(30);
 const MAX_LATE_RELEASES: usize = 4096;
 
 /// The state that a source shares with its receipts and its background tasks.

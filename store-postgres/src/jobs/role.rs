@@ -35,7 +35,7 @@ const LATE_START: Duration = Duration::from_millis(50);
 
 /// How long it then doesn't follow. The other may be an instance that only polls, or that never
 /// calls for help.
-const DISTRUST_TIME: Duration = Duration::from_secs(60);
+const DISTRUST_TIME: Duration = Duration::from_mins(1);
 
 /// A store that has this many jobs to run calls for help, so that the instances share the load.
 const MANY_JOBS: u64 = 4;

@@ -18,7 +18,7 @@ use mtaio_tokio::Tokio;
 
 use crate::server::{Server, deadpool, unique_schema};
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const PATIENCE: Duration = Duration::from_mins(2);
 
 /// How many calls a store abandons before it counts those that are still running.
 const ABANDONED: u32 = 4;

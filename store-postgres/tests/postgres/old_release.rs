@@ -27,7 +27,7 @@ use crate::server::{Server, deadpool, listener};
 use crate::versions::{latest_version, version_sql};
 
 /// A time that even an overloaded machine does not need.
-const PATIENCE: Duration = Duration::from_secs(120);
+const PATIENCE: Duration = Duration::from_mins(2);
 
 /// How many jobs show that a process is working.
 const JOBS: usize = 50;

@@ -129,7 +129,7 @@ async fn wait_returns_the_outcome_after_an_internal_error() -> anyhow::Result<()
     let instance = |failures| {
         let pool = Recovering { pool: deadpool(&server.url(), 1), failures };
         let store = PostgresJobs::builder(pool).schema(schema.clone());
-        let store = store.timeout(Duration::from_secs(120)).build(&rt)?;
+        let store = store.timeout(Duration::from_mins(2)).build(&rt)?;
         JobQueue::<u32>::builder("jobs").build(&rt, store)
     };
 

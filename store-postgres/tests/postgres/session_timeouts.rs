@@ -71,7 +71,7 @@ async fn a_push_in_a_transaction_that_has_timed_out_is_retryable() -> Result<()>
     server.sql(&schema.migration_sql());
     let pool = sqlx_pool(&server.url(), 2);
     let store = PostgresJobs::builder(pool.clone()).schema(schema);
-    let store = store.timeout(Duration::from_secs(120)).build(&rt)?;
+    let store = store.timeout(Duration::from_mins(2)).build(&rt)?;
     let queue = JobQueue::<u32>::builder("mails").build(&rt, store.clone())?;
 
     let mut tx = pool.begin().await?;

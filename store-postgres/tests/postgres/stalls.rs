@@ -16,7 +16,7 @@ use mtaio_tokio::Tokio;
 
 use crate::server::{Server, deadpool, sqlx_pool};
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const PATIENCE: Duration = Duration::from_mins(2);
 const SHORT: Duration = Duration::from_millis(300);
 const POOL_SIZE: usize = 4;
 

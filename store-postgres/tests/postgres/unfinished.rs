@@ -24,7 +24,7 @@ use crate::proxy::Delays;
 const SLOW_CONNECT: Delays = Delays { connect: ms(1_300), statement: ms(1) };
 const SLOW_CONNECT_AND_STATEMENT: Delays = Delays { connect: ms(900), statement: ms(200) };
 
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// A pool that connects for every call, and each of its connections.
 #[derive(Clone)]

@@ -20,7 +20,7 @@ use mtaio_tokio::Tokio;
 
 use crate::server::{Server, deadpool, unique_schema};
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const PATIENCE: Duration = Duration::from_mins(2);
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]

@@ -19,9 +19,9 @@ use tokio_util::compat::TokioAsyncReadCompatExt;
 use super::ServerExt;
 
 /// Much longer than any test takes.
-const TOO_LONG: Duration = Duration::from_secs(300);
+const TOO_LONG: Duration = Duration::from_mins(5);
 /// A timeout that even an overloaded machine does not reach.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+pub const PATIENCE: Duration = Duration::from_mins(1);
 
 /// A stream on any runtime.
 pub trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}

@@ -13,7 +13,7 @@ use super::hosts::PATIENCE;
 
 /// `one` and `other` are clients of the same server or cluster, where these limits don't exist yet.
 pub async fn limits_are_shared<R: Runtime, N: ScriptNode + Clone>(rt: &R, one: &N, other: &N) {
-    let hour = Duration::from_secs(3_600);
+    let hour = Duration::from_hours(1);
     let rate = |node: &N| {
         let per_hour = Rate::new(1, hour).expect("valid rate");
         let builder = SharedRateLimiter::builder(node, "calls", per_hour, 10);

@@ -46,7 +46,7 @@ async fn a_load_that_outlasts_a_tombstone_is_not_stored(on: On) {
         let shared = DistributedCache::<u32, u32>::builder()
             .namespace("mtaio")
             .node("cache-1", node)
-            .node_timeout(Duration::from_secs(120))
+            .node_timeout(Duration::from_mins(2))
             .keep_removals(keep_removals);
         let cache = LayeredCache::builder(&shared.build(&on.rt).expect("valid settings"));
         cache.invalidations(invalidations).build().expect("valid settings")

@@ -73,7 +73,7 @@ async fn entries_of_earlier_releases(on: On) {
     assert_eq!(users.get(&7).await.expect("`get` should succeed").as_deref(), Some("Ada"));
     assert_eq!(users.get(&8).await.expect("`get` should succeed"), None);
     let users = LayeredCache::builder(&users)
-        .local_ttl(Duration::from_secs(60))
+        .local_ttl(Duration::from_mins(1))
         .build()
         .expect("valid settings");
     let load = async || Err(std::io::Error::other("it is known that there is no value"));

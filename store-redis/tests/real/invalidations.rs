@@ -26,11 +26,11 @@ fn cache(on: &On, node: &RedisNode) -> LayeredCache<u32, u32> {
     let shared = DistributedCache::<u32, u32>::builder()
         .node("cache-1", node.clone())
         .namespace("users")
-        .default_ttl(Duration::from_secs(3_600))
+        .default_ttl(Duration::from_hours(1))
         .node_timeout(PATIENCE)
         .tags_of(|key, _| (*key == 1).then_some("one"));
     LayeredCache::builder(&shared.build(&on.rt).expect("valid settings"))
-        .local_ttl(Duration::from_secs(3_600))
+        .local_ttl(Duration::from_hours(1))
         .invalidations(node.invalidations(1_000).expect("valid settings"))
         .keep_near_while_unreachable(Duration::from_secs(1))
         .build()

@@ -178,7 +178,7 @@ async fn a_restart_without_data_leaves_a_queue_that_works(on: On) {
             stop.cancel();
             return Ok(());
         }
-        on.rt.sleep(Duration::from_secs(60)).await;
+        on.rt.sleep(Duration::from_mins(1)).await;
         Err("its job is lost, and it was not dropped")
     });
     let losing = async {

@@ -32,7 +32,7 @@ async fn the_body_of_a_buffered_loop_can_use_the_same_limiter(on: On) {
 
 async fn keys_expire_and_scripts_are_cached(on: On) {
     let server = Server::start();
-    let per_hour = Rate::new(1, Duration::from_secs(3_600)).expect("valid rate");
+    let per_hour = Rate::new(1, Duration::from_hours(1)).expect("valid rate");
     let limiter = || {
         let builder = SharedRateLimiter::builder(&on.node(&server), "calls", per_hour, 10);
         let builder = builder.fallback(Fallback::Refuse);
@@ -58,7 +58,7 @@ async fn keys_expire_and_scripts_are_cached(on: On) {
 
 async fn costs_and_pauses_are_stored_in_the_first_format(on: On) {
     let server = Server::start();
-    let per_day = Rate::new(1, Duration::from_secs(86_400)).expect("valid rate");
+    let per_day = Rate::new(1, Duration::from_hours(24)).expect("valid rate");
     let [ours, theirs] = [(); 2].map(|()| {
         let builder = SharedRateLimiter::builder(&on.node(&server), "calls", per_day, 10);
         builder.timeout(PATIENCE).build(&on.rt).expect("valid settings").without_waiting()
@@ -75,7 +75,7 @@ async fn costs_and_pauses_are_stored_in_the_first_format(on: On) {
     stored(2.0, false).await;
     let (cheap, costly) = (theirs.reserve(3).await, theirs.reserve(3).await);
 
-    ours.pause_until(on.rt.now() + Duration::from_secs(3_600));
+    ours.pause_until(on.rt.now() + Duration::from_hours(1));
     stored(9.0, true).await;
     let error = theirs.acquire().await.expect_err("the limiter should be paused");
     assert!(matches!(error, AcquireError::Limited { .. }), "{error}");
@@ -90,12 +90,12 @@ async fn costs_and_pauses_are_stored_in_the_first_format(on: On) {
 
 async fn a_suspension_keeps_the_tokens(on: On) {
     let server = Server::start();
-    let per_day = Rate::new(1, Duration::from_secs(86_400)).expect("valid rate");
+    let per_day = Rate::new(1, Duration::from_hours(24)).expect("valid rate");
     let new = || {
         let builder = SharedRateLimiter::builder(&on.node(&server), "calls", per_day, 10);
         builder.timeout(PATIENCE).build(&on.rt).expect("valid settings").without_waiting()
     };
-    let (ours, hour) = (new(), Duration::from_secs(3_600));
+    let (ours, hour) = (new(), Duration::from_hours(1));
     ours.acquire_many(3).await.expect("should be admitted");
     ours.suspend_for(hour);
     let stored = || server.say("GET mtaio:rate:calls");
@@ -151,7 +151,7 @@ async fn a_lost_instance_keeps_its_permits_for_one_ttl_at_most(on: On) {
 
 async fn a_restart_fills_the_bucket(on: On) {
     let mut server = Server::start();
-    let per_hour = Rate::new(1, Duration::from_secs(3_600)).expect("valid rate");
+    let per_hour = Rate::new(1, Duration::from_hours(1)).expect("valid rate");
     let builder = SharedRateLimiter::builder(&on.node(&server), "calls", per_hour, 5);
     let limiter =
         builder.fallback(Fallback::Refuse).timeout(PATIENCE).build(&on.rt).expect("valid settings");

@@ -22,7 +22,7 @@ on_tokio_and_smol!(
     stored_leases_and_claims_hold_until_they_end,
 );
 
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 fn since_1970(on: &On) -> Duration {
     on.rt.wall_clock().duration_since(UNIX_EPOCH).expect("the clock should be past 1970")

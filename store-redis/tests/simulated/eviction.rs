@@ -25,7 +25,7 @@ use mtaio_test::log::{Recorder, set_subscriber};
 use mtaio_test::ms;
 
 const CHECK: &str = include_str!("../../src/may_evict.lua");
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 // The replies to a check.
 const NO_EVICTION: i64 = 0;

@@ -193,7 +193,7 @@ fn an_endpoint_of_replicas_keeps_its_connection() {
         let node = peer.node();
         node.ping().await.unwrap();
         let begun = peer.line(0);
-        rt.sleep(Duration::from_secs(60)).await;
+        rt.sleep(Duration::from_mins(1)).await;
         node.ping().await.unwrap();
         assert!(node.stats().is_replica);
         assert!(begun.upgrade().is_some(), "the connection should be kept");
@@ -244,7 +244,7 @@ fn the_old_server_is_connected_to_once_per_backoff() {
         node.insert(b"ada", b"36", None).await.unwrap();
         pair.fail_over();
         // The connector points to the old server for a minute.
-        let end = rt.now() + Duration::from_secs(60);
+        let end = rt.now() + Duration::from_mins(1);
         let mut waits = Vec::new();
         while rt.now() < end {
             let error =

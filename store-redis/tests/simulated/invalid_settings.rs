@@ -32,7 +32,7 @@ fn errors_name_the_field_the_value_and_the_range() {
                 format!("invalid `{field}`: {value}, expected {allowed}")
             );
         };
-        let day = Duration::from_secs(24 * 60 * 60);
+        let day = Duration::from_hours(24);
         for time in [Duration::ZERO, day + Duration::from_nanos(1), Duration::MAX] {
             let (value, allowed) = (format!("{time:?}"), "more than zero and at most a day");
             refused(builder().timeout(time), "timeout", &value, allowed);

@@ -16,7 +16,7 @@ use mtaio_test::ms;
 
 const CLIENTS: [&str; INSTANCES] = ["a", "b", "c"];
 const SERVERS: [&str; 3] = ["redis-0", "redis-1", "redis-2"];
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 struct Servers {
     rt: Sim,

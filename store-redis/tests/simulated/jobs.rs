@@ -508,7 +508,7 @@ async fn chaos(sim: Sim, struck: &AtomicU64) {
     struck.fetch_add(has_struck.into(), Ordering::Relaxed);
 
     pushing.await.unwrap();
-    let end = sim.now() + Duration::from_secs(600);
+    let end = sim.now() + Duration::from_mins(10);
     while queue.counts().await.map_or(1, |counts| counts.jobs()) > 0 {
         assert!(sim.now() < end, "jobs are stuck: {:?}", queue.counts().await);
         sim.sleep(ms(100)).await;

@@ -44,7 +44,7 @@ fn a_shutdown_does_not_wait_long_for_a_silent_server() {
         let (client, stop) = (Client::new(&rt), CancellationToken::new());
         let tasks = Supervisor::new(&rt, &stop);
         let leader =
-            Lease::builder(&client.leases(), "work").timeout(Duration::from_secs(60)).build(&rt);
+            Lease::builder(&client.leases(), "work").timeout(Duration::from_mins(1)).build(&rt);
         let job = async |_fence| pending::<Result<(), String>>().await;
         tasks.try_spawn("work", leader.unwrap().leading(&stop, job));
         rt.sleep(ms(100)).await;
@@ -52,7 +52,7 @@ fn a_shutdown_does_not_wait_long_for_a_silent_server() {
         let began = rt.now();
         assert!(tasks.shutdown(Duration::ZERO).report().await.failed.is_empty());
         assert_eq!(rt.now() - began, Duration::from_secs(2));
-        rt.sleep(Duration::from_secs(60)).await;
+        rt.sleep(Duration::from_mins(1)).await;
     });
 }
 

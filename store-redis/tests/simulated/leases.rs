@@ -137,7 +137,7 @@ fn a_claim_is_made_once() {
             let builder = Once::builder(&client.another().leases(), "reports").ttl(ttl);
             builder.build(&rt).unwrap()
         };
-        let day = Duration::from_secs(86_400);
+        let day = Duration::from_hours(24);
         let claims = [(); 6].map(|()| {
             let (once, rt) = (once(day), rt.clone());
             rt.clone().spawn(async move {
@@ -388,7 +388,7 @@ fn a_supervised_task_runs_in_one_instance() {
 
         // It loses the lease for a minute, which doesn't count as a failure.
         cut.set(Condition::Gone);
-        rt.sleep(Duration::from_secs(60)).await;
+        rt.sleep(Duration::from_mins(1)).await;
         assert_eq!(leader.stats().tasks[0].restarts, 1);
         assert!(
             counts().iter().all(|count| *count >= 1),

@@ -26,7 +26,7 @@ fn hundred() -> Rate {
 
 /// Too slow to refill during a test.
 fn daily() -> Rate {
-    Rate::new(1, Duration::from_secs(86_400)).unwrap()
+    Rate::new(1, Duration::from_hours(24)).unwrap()
 }
 
 async fn has_exactly(limiter: &SharedRateLimiter, tokens: u32) {

@@ -465,7 +465,7 @@ fn it_works_in_policies_and_limiter_sets() {
 
 #[test]
 fn a_server_clock_jump_blocks_no_calls() {
-    let jumps = Faults::new().wall_clock_jumps(Duration::from_secs(24 * 3_600));
+    let jumps = Faults::new().wall_clock_jumps(Duration::from_hours(24));
     Sim::explore(Explore::new().faults(jumps), |rt| async move {
         let client = Client::new(&rt);
         let limiter = builder(&client, 1, 1).build(&rt).unwrap().without_waiting();
@@ -474,7 +474,7 @@ fn a_server_clock_jump_blocks_no_calls() {
                 rt.sleep(error.retry_after().unwrap_or(ms(100))).await;
             }
         }
-        assert!(rt.now() < Instant::ZERO + Duration::from_secs(60), "{:?}", rt.now());
+        assert!(rt.now() < Instant::ZERO + Duration::from_mins(1), "{:?}", rt.now());
     });
 }
 

@@ -11,7 +11,7 @@ use mtaio_sim::Sim;
 use mtaio_sim::net::Net;
 use mtaio_sim::redis::Redis;
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 #[test]
 fn one_of_five_instances_runs_each_job() {

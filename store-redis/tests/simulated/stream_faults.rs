@@ -15,7 +15,7 @@ use mtaio_test::ms;
 
 use super::streams::{node, orders, publish, start};
 
-const LONG: Duration = Duration::from_secs(600);
+const LONG: Duration = Duration::from_mins(10);
 
 /// Serves the stream in a task on `host` until `stop`, calling `work` for one entry at a time.
 fn serve<F, Fut>(host: &Host, orders: ConsumerBuilder, stop: &CancellationToken, work: F)
@@ -46,7 +46,7 @@ fn an_entry_whose_outcome_is_rejected_is_not_retried_immediately() {
             counted.fetch_add(1, Ordering::Relaxed);
             std::future::ready(Err("malformed".to_owned()))
         });
-        rt.sleep(Duration::from_secs(60)).await;
+        rt.sleep(Duration::from_mins(1)).await;
         assert_eq!(starts.load(Ordering::Relaxed), 1);
         stop.cancel();
     });

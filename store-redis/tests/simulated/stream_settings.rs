@@ -20,7 +20,7 @@ fn mistakes_are_refused_early() {
         let node = node(&rt, &net.host("a"));
         let named = |stream: &str, group: &str| Consumer::builder(&node, stream, group);
         let builder = || named("orders", "billing");
-        let (long, hour) = ("x".repeat(513), Duration::from_secs(3_600));
+        let (long, hour) = ("x".repeat(513), Duration::from_hours(1));
         for (refused, text) in [
             (named("", "a").build(&rt).err(), "invalid `stream`: \"\", expected 1 to 512 bytes"),
             (named("a", &long).build(&rt).err(), "expected 1 to 512 bytes"),

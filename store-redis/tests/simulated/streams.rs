@@ -192,7 +192,7 @@ fn every_entry_is_processed_under_faults() {
             }
             note();
         }
-        let end = rt.now() + Duration::from_secs(60);
+        let end = rt.now() + Duration::from_mins(1);
         while world.with(|ledger| ledger.done.len()) < ids.len() || pending(&redis) > 0 {
             assert!(rt.now() < end, "{} are pending", pending(&redis));
             rt.sleep(ms(100)).await;
@@ -230,7 +230,7 @@ fn a_stop_hands_entries_to_other_consumers_quickly() {
         }
         let serve = async |host: &str, work: Duration, stop: &CancellationToken| {
             let host = net.host(host);
-            let orders = orders(&node(&host, &host)).lease(Duration::from_secs(600));
+            let orders = orders(&node(&host, &host)).lease(Duration::from_mins(10));
             let orders = orders.build(&host).unwrap();
             let own = host.clone();
             let done = async move |entry: Entry| {
@@ -248,7 +248,7 @@ fn a_stop_hands_entries_to_other_consumers_quickly() {
             clock.sleep(ms(100)).await;
             stopping.cancel();
         });
-        let report = serve("a", Duration::from_secs(3_600), &stop).await;
+        let report = serve("a", Duration::from_hours(1), &stop).await;
         stopper.await.unwrap();
         assert_eq!((report.taken, report.given_back), (4, 4), "{report:?}");
 
@@ -277,7 +277,7 @@ fn a_dropped_run_keeps_no_entry() {
         let serve = |name: &'static str| {
             let (host, stop, done) = (net.host(name), stop.clone(), Arc::clone(&done));
             // No instance has to wait for a lease to expire.
-            let orders = orders(&node(&host, &host)).lease(Duration::from_secs(3_600));
+            let orders = orders(&node(&host, &host)).lease(Duration::from_hours(1));
             let orders = orders.build(&host).unwrap();
             rt.spawn_named(name, async move {
                 let clock = host.clone();

@@ -22,7 +22,7 @@ use opentelemetry_sdk::metrics::SdkMeterProvider;
 
 use crate::exporter::TextExporter;
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 /// The metrics of components that need a server or another crate. For these, the test relies on
 /// "Metrics" to say "absent" if a metric can appear late.

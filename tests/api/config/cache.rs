@@ -257,7 +257,7 @@ fn distributed(rt: &Sim, table: &mut Table) {
 
 fn layered(rt: &Sim, table: &mut Table) {
     let remote = shared(rt, &["ada"]).build(rt).unwrap();
-    let near = || LayeredCache::builder(&remote).local_ttl(Duration::from_secs(60));
+    let near = || LayeredCache::builder(&remote).local_ttl(Duration::from_mins(1));
     let built = |builder: LayeredCacheBuilder<u32, u64>| builder.build();
     table.each("cache::LayeredCacheBuilder::local_capacity", "local_capacity", [0], SOME, |n| {
         built(near().local_capacity(n))

@@ -10,7 +10,7 @@ use mtaio::{GiveUp, Runtime, RuntimeExt};
 use mtaio_sim::{Explore, Sim};
 use mtaio_test::{Gate, eventually, ms, on_every_runtime};
 
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 type Grants = Arc<TtlCache<u32, u32>>;
 

@@ -13,7 +13,7 @@ use mtaio::{Runtime, RuntimeExt, TtlCache};
 use mtaio_test::{Census, ms};
 
 const SECOND: Duration = Duration::from_secs(1);
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 const HANGS: Duration = Duration::from_secs(1_000_000);
 
 /// Its loads return their number, from 1.

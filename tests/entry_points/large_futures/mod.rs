@@ -21,7 +21,7 @@ use mtaio::Runtime;
 use mtaio::policy::{Attempt, Policy, PolicySettings, UnlessPermanent};
 use mtaio_test::stack::large;
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 /// A large call that succeeds.
 fn call<T: Default>() -> impl Future<Output = anyhow::Result<T>> {

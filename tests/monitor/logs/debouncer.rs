@@ -9,7 +9,7 @@ use mtaio_sim::Sim;
 
 use super::logged;
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 /// Returns a debouncer that waits a minute, and whose values say how many minutes their calls take.
 fn debouncer(rt: &impl Runtime) -> Debouncer<&'static str, u32> {

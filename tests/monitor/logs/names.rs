@@ -226,7 +226,7 @@ fn a_layered_cache_logs_its_namespace() {
         let node = MemoryNode::new(&rt, 1 << 20).unwrap();
         let shared = DistributedCache::<u32, u32>::builder().namespace("users").node("a", node);
         let cache = LayeredCache::builder(&shared.build(&rt).unwrap())
-            .local_ttl(Duration::from_secs(60))
+            .local_ttl(Duration::from_mins(1))
             .build()
             .unwrap();
         let load = async || {

@@ -23,7 +23,7 @@ const NAMES: [&str; 10] = [
     "taxes",
 ];
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 /// The number of backends, and how many of the last minutes of a quarter of an hour the shop runs.
 #[derive(Clone, Copy)]

@@ -12,8 +12,8 @@ use serde_json::json;
 use super::server::Server;
 
 pub const SECOND: Duration = Duration::from_secs(1);
-pub const MINUTE: Duration = Duration::from_secs(60);
-pub const HOUR: Duration = Duration::from_secs(3_600);
+pub const MINUTE: Duration = Duration::from_mins(1);
+pub const HOUR: Duration = Duration::from_hours(1);
 
 /// Starts a monitor with the default settings, and returns it with its page.
 pub fn monitored(rt: &Sim, registry: &Registry) -> (Monitor, Page) {

@@ -59,7 +59,7 @@ const SENTENCES: [(&str, &str); 14] = [
     ("/cart", "40 % of the requests are failing."),
 ];
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 /// The page of a service, and its problems as text, in trouble and afterwards.
 struct Seen {

@@ -68,7 +68,7 @@ fn finds_no_mistake<'a>(
 }
 
 const HARSH: Faults =
-    Faults::new().spurious_polls(0.1).late_timers(ms(5)).wall_clock_jumps(Duration::from_secs(60));
+    Faults::new().spurious_polls(0.1).late_timers(ms(5)).wall_clock_jumps(Duration::from_mins(1));
 
 #[test]
 fn correct_programs_pass_with_faults() {
@@ -135,7 +135,7 @@ const fn settings(needs: Needs, place: Place) -> Explore {
         Needs::LateTimers => explore.faults(Faults::new().late_timers(ms(5))),
         Needs::SpuriousPolls => explore.faults(Faults::new().spurious_polls(0.1)),
         Needs::WallClockJumps => {
-            explore.faults(Faults::new().wall_clock_jumps(Duration::from_secs(60)))
+            explore.faults(Faults::new().wall_clock_jumps(Duration::from_mins(1)))
         }
         Needs::Cancel => explore.cancel(Cancel::AtEveryAwait("worker")),
         Needs::RunTwice => explore.run_twice(1),

@@ -31,7 +31,7 @@ pub fn run(bug: &Bug, code: Code) -> Ending {
     let main = async {
         // The paused clock jumps to this timer when nothing else can run. A task that spins
         // prevents that, and real time ends the run.
-        let paused = tokio::time::sleep(Duration::from_secs(3_600));
+        let paused = tokio::time::sleep(Duration::from_hours(1));
         // A correct program must finish even on a busy machine.
         let real = after(if code == Code::Fixed { LONG } else { Duration::from_millis(200) });
         let hung = select(Box::pin(paused), Box::pin(real));

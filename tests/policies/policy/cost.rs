@@ -19,7 +19,7 @@ in_virtual_time!(seeds = 5; calls_that_are_cut_off_cannot_exceed_the_quota);
 
 /// Too slow to refill during a test.
 fn daily() -> Rate {
-    Rate::new(1, Duration::from_secs(24 * 3_600)).unwrap()
+    Rate::new(1, Duration::from_hours(24)).unwrap()
 }
 
 fn tokens(rt: &impl Runtime) -> RateLimiter {

@@ -11,7 +11,7 @@ recipe!("docs/components/supervision.md#usage", consume_orders, fetch_prices);
 const QUEUE: Service = Service("queue");
 const SUPPLIER: Service = Service("supplier");
 
-thread_local!(static UPTIME: Cell<Duration> = const { Cell::new(Duration::from_secs(3_600)) });
+thread_local!(static UPTIME: Cell<Duration> = const { Cell::new(Duration::from_hours(1)) });
 
 async fn consume_orders(stop: CancellationToken) -> anyhow::Result<()> {
     while !stop.is_cancelled() {

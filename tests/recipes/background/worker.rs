@@ -14,7 +14,7 @@ const SUPPLIER: Service = Service("supplier");
 
 const ORDERS: u64 = 20;
 
-thread_local!(static UPTIME: Cell<Duration> = const { Cell::new(Duration::from_secs(3_600)) });
+thread_local!(static UPTIME: Cell<Duration> = const { Cell::new(Duration::from_hours(1)) });
 
 // How many of the next shipments panic.
 thread_local!(static PANICS: Cell<u32> = const { Cell::new(0) });

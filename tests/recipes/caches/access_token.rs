@@ -16,7 +16,7 @@ const PROVIDER: Service = Service("provider");
 const RT: Hooked<StrictTokio, Suspendable> = Hooked { rt: StrictTokio, hooks: Suspendable };
 
 thread_local! {
-    static LIFETIME: Cell<Duration> = const { Cell::new(Duration::from_secs(3_600)) };
+    static LIFETIME: Cell<Duration> = const { Cell::new(Duration::from_hours(1)) };
     static SUSPENDED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 

@@ -41,7 +41,7 @@ fn without_invalidations_the_near_cache_serves_its_values_in_an_outage() {
             .node("one", node.clone())
             .build(&rt)
             .unwrap();
-        let cache = LayeredCache::<u32, u32>::builder(&shared).local_ttl(Duration::from_secs(60));
+        let cache = LayeredCache::<u32, u32>::builder(&shared).local_ttl(Duration::from_mins(1));
         let cache = cache.keep_near_while_unreachable(SECOND).build().unwrap();
         let read = async |key, row| {
             cache.get_or_load(&key, async || io::Result::Ok(Some(row))).await.unwrap()

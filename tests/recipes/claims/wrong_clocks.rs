@@ -24,8 +24,8 @@ use mtaio_test::{Hooked, Hooks, ms};
 
 use crate::support::{MINUTE, SECOND};
 
-const HOUR: Duration = Duration::from_secs(60 * 60);
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+const HOUR: Duration = Duration::from_hours(1);
+const DAY: Duration = Duration::from_hours(24);
 
 /// A wall clock that can be set ahead.
 #[derive(Clone, Default)]

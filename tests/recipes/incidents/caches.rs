@@ -18,7 +18,7 @@ type Users = Arc<TtlCache<u32, String>>;
 type Load = BoxFuture<'static, Result<()>>;
 
 const HOT_KEYS: u32 = 10;
-const STALE_FOR: Duration = Duration::from_secs(3_600);
+const STALE_FOR: Duration = Duration::from_hours(1);
 
 fn users(service: &Service) -> Result<Users> {
     let users = TtlCache::builder(1_000).default_ttl(MINUTE).stale_on_error(STALE_FOR);

@@ -13,8 +13,8 @@ use mtaio_sim::Sim;
 
 use crate::support::MINUTE;
 
-pub(super) const EVENT_START: Duration = Duration::from_secs(30 * 60);
-pub(super) const EVENT_END: Duration = Duration::from_secs(60 * 60);
+pub(super) const EVENT_START: Duration = Duration::from_mins(30);
+pub(super) const EVENT_END: Duration = Duration::from_hours(1);
 
 /// The usual time between two requests.
 pub(super) const TICK: Duration = Duration::from_secs(3);

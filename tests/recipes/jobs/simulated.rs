@@ -19,7 +19,7 @@ use mtaio_sim::net::{Host, Net};
 
 use crate::support::{MINUTE, SECOND, Service};
 
-pub(crate) const HOUR: Duration = Duration::from_secs(3_600);
+pub(crate) const HOUR: Duration = Duration::from_hours(1);
 
 thread_local! {
     static WORLD: RefCell<Option<(Sim, Net, MemoryStore)>> = const { RefCell::new(None) };

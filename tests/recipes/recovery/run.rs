@@ -21,7 +21,7 @@ use super::fronts::{Handler, Instance, REQUESTS_PER_LOAD};
 use super::goodput::Counts;
 use super::plan::{Disturbance, Front, Limit, Plan};
 
-const WARM_UP: Duration = Duration::from_secs(60);
+const WARM_UP: Duration = Duration::from_mins(1);
 
 /// What happened in each second after the end of the disturbance.
 pub(super) struct Record {

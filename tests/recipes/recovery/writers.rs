@@ -23,7 +23,7 @@ const FLEETS: u64 = 70;
 
 /// A fleet must have caught up this long after its disturbance has ended. At two thirds of the
 /// sink's capacity, a backlog takes twice as long to drain as it took to build.
-const HORIZON: Duration = Duration::from_secs(20 * 60);
+const HORIZON: Duration = Duration::from_mins(20);
 
 /// A fleet has caught up once it holds only as many items as arrive in this time.
 const LAG: Duration = Duration::from_secs(30);

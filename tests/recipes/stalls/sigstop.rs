@@ -113,7 +113,7 @@ fn a_server_that_is_frozen_past_its_idle_timeout_serves_the_waiting_request() {
     let test = "a_server_that_is_frozen_past_its_idle_timeout_serves_the_waiting_request";
     let mut child = start_child(test, "127.0.0.1:0");
     let mut client = TcpStream::connect(wait_for_report(&mut child, 1)).unwrap();
-    client.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+    client.set_read_timeout(Some(Duration::from_mins(1))).unwrap();
     let expect_response = |client: &mut TcpStream| {
         let mut response = [0; 1024];
         let read = client.read(&mut response);

@@ -5,5 +5,5 @@ recipe!("docs/testing/testing.md#virtual-time");
 #[test]
 fn a_second_timeout_is_as_exact_as_the_first() {
     let waits = Sim::run(1, async |rt| [no_reply(rt.clone()).await, no_reply(rt).await]);
-    assert_eq!(waits, [Duration::from_secs(3_600); 2]);
+    assert_eq!(waits, [Duration::from_hours(1); 2]);
 }

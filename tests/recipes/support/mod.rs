@@ -15,7 +15,7 @@ use tokio::time::timeout;
 pub(crate) use self::service::{Capacity, Fault, Service};
 
 pub(crate) const SECOND: Duration = Duration::from_secs(1);
-pub(crate) const MINUTE: Duration = Duration::from_secs(60);
+pub(crate) const MINUTE: Duration = Duration::from_mins(1);
 
 /// Turns a hang into a failure.
 pub(crate) async fn finish<T>(future: impl Future<Output = T>) -> T {

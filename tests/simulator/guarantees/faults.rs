@@ -80,7 +80,7 @@ fn spurious_polls_happen_with_their_probability() {
 #[test]
 fn the_wall_clock_jumps_both_ways_and_the_monotonic_clock_does_not() {
     let jumps = Cell::new((0, 0));
-    let explore = Explore::new().faults(Faults::new().wall_clock_jumps(Duration::from_secs(60)));
+    let explore = Explore::new().faults(Faults::new().wall_clock_jumps(Duration::from_mins(1)));
     Sim::explore(explore, |rt| {
         let jumps = &jumps;
         async move {
@@ -93,7 +93,7 @@ fn the_wall_clock_jumps_both_ways_and_the_monotonic_clock_does_not() {
                 match rt.wall_clock().duration_since(begin + passed) {
                     Ok(Duration::ZERO) => {}
                     Ok(off) => {
-                        assert!(off <= Duration::from_secs(60), "{off:?}");
+                        assert!(off <= Duration::from_mins(1), "{off:?}");
                         jumps.set((behind, ahead + 1));
                     }
                     Err(_) => jumps.set((behind + 1, ahead)),

@@ -233,7 +233,7 @@ fn a_connection_to_a_vanished_peer_times_out() {
         Sim::explore(Explore::new(), |rt| async move {
             let (net, mut connection) = connected(&rt, Link::new()).await;
             net.partition(["client"], ["server"]);
-            rt.sleep(Duration::from_secs(60)).await;
+            rt.sleep(Duration::from_mins(1)).await;
             connection.write_all(request.as_bytes()).await.unwrap();
 
             assert_eq!(connection.read(&mut [0]).await.unwrap_err().kind(), ErrorKind::TimedOut);
@@ -253,7 +253,7 @@ fn a_write_that_waits_for_a_vanished_peer_times_out() {
 
         let error = connection.write_all(&vec![0; 1_000_000]).await.unwrap_err();
         assert_eq!(error.kind(), ErrorKind::TimedOut);
-        assert_eq!(rt.now(), Instant::ZERO + Duration::from_secs(15 * 60));
+        assert_eq!(rt.now(), Instant::ZERO + Duration::from_mins(15));
     });
 }
 
@@ -278,7 +278,7 @@ fn keepalive_ends_no_connection_whose_peer_is_reachable() {
             net.partition(["client"], ["server"]);
             rt.sleep(Duration::from_secs(100)).await;
             net.heal();
-            rt.sleep(Duration::from_secs(86_400)).await;
+            rt.sleep(Duration::from_hours(24)).await;
         }
         assert_eq!(ask(&mut connection, b"hello").await.unwrap(), b"hello");
     });

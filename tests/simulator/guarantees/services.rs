@@ -9,7 +9,7 @@ use mtaio_sim::net::Net;
 use mtaio_sim::redis::{Redis, Reply};
 use mtaio_sim::{Explore, Faults, Sim};
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 fn unix(seconds: u64) -> SystemTime {
     UNIX_EPOCH + Duration::from_secs(seconds)

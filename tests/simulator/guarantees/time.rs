@@ -24,8 +24,8 @@ async fn time_jumps_to_each_deadline_exactly<R: Runtime>(rt: R) {
     assert_eq!(rt.now(), Instant::ZERO);
     rt.sleep(Duration::from_nanos(1)).await;
     assert_eq!(rt.now(), Instant::from_nanos(1));
-    rt.sleep(Duration::from_secs(86_400 * 365 * 100)).await;
-    assert_eq!(rt.now(), Instant::from_nanos(1) + Duration::from_secs(86_400 * 365 * 100));
+    rt.sleep(Duration::from_hours(100 * 365 * 24)).await;
+    assert_eq!(rt.now(), Instant::from_nanos(1) + Duration::from_hours(100 * 365 * 24));
 }
 
 async fn time_stands_still_while_a_task_can_run<R: Runtime>(rt: R) {

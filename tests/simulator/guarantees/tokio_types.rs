@@ -124,7 +124,7 @@ fn select_is_deterministic_only_if_it_is_biased() {
 fn tokio_instant_ignores_virtual_time() {
     Sim::run(0, async |rt| {
         let (real, simulated) = (tokio::time::Instant::now(), rt.now());
-        rt.sleep(Duration::from_secs(86_400)).await;
+        rt.sleep(Duration::from_hours(24)).await;
         assert!(real.elapsed() < (rt.now() - simulated) / 2);
     });
 }

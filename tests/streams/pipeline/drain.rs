@@ -118,7 +118,7 @@ fn items_that_do_not_drain_in_time_are_unprocessed() {
             if n == 2 {
                 stop.cancel();
             }
-            clock.sleep(if n < 3 { ms(10) } else { Duration::from_secs(3_600) }).await;
+            clock.sleep(if n < 3 { ms(10) } else { Duration::from_hours(1) }).await;
             Ok::<_, String>(n)
         };
         let pipeline =

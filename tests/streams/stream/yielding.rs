@@ -60,7 +60,7 @@ async fn results_that_are_always_ready<R: Runtime>(rt: R) {
     lets_others_run(&rt, async { while batches.next().await.is_some() {} }).await;
     let mut distinct = numbers().distinct(4).expect("valid size");
     lets_others_run(&rt, async { while distinct.next().await.is_some() {} }).await;
-    let hour = std::time::Duration::from_secs(3_600);
+    let hour = std::time::Duration::from_hours(1);
     let timed = numbers().timed(&rt).batch_within(4, hour).expect("valid settings");
     let mut timed = std::pin::pin!(timed);
     lets_others_run(&rt, async { while timed.next().await.is_some() {} }).await;

@@ -11,7 +11,7 @@ use std::{array, env, thread};
 use crate::TempDir;
 
 /// RabbitMQ can take minutes to start on an overloaded machine.
-const TIMEOUT: Duration = Duration::from_secs(480);
+const TIMEOUT: Duration = Duration::from_mins(8);
 
 /// A child process, which is killed on drop. A failing test prints the end of its output.
 pub struct Process {

@@ -22,7 +22,7 @@ on_every_runtime!(
 async fn run_returns_the_futures_value<R: Runtime>(rt: R) {
     let executor = TaskExecutor::new(&rt);
     assert_eq!(executor.run(async { 42 }).await.expect("the task should finish"), 42);
-    let limit = Duration::from_secs(60);
+    let limit = Duration::from_mins(1);
     assert_eq!(
         executor.run(async { 43 }).timeout(limit).await.expect("the task should finish"),
         43

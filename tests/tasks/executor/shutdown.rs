@@ -181,7 +181,7 @@ async fn shutdown_can_be_dropped_and_called_again<R: Runtime>(rt: R) {
 async fn shutdown_of_an_idle_executor_is_quick<R: Runtime>(rt: R) {
     let executor = TaskExecutor::new(&rt);
     executor.run(async {}).await.expect("the task should finish");
-    let mut shutdown = Box::pin(executor.shutdown(Drain::within(Duration::from_secs(3_600))));
+    let mut shutdown = Box::pin(executor.shutdown(Drain::within(Duration::from_hours(1))));
     eventually(&rt, "no task is left", || executor.stats().live == 0).await;
     assert!(poll_once(&mut shutdown).await.is_ready());
 }

@@ -26,7 +26,7 @@ fn instants_convert_to_those_of_the_runtime_and_back() {
         let ours = Tokio::from_native(native);
         assert_eq!(Tokio::to_native(ours), native);
         assert!(rt.now() >= ours);
-        let hour = Duration::from_secs(3_600);
+        let hour = Duration::from_hours(1);
         assert_eq!(Tokio::from_native(native + hour), ours + hour);
         assert_eq!(Smol::to_native(ours), native.into_std());
         assert_eq!(Smol::from_native(native.into_std()), ours);
@@ -71,7 +71,7 @@ mod block_on_helper {
         let later = rt.clone();
         rt.spawn(async move {
             let _held = held;
-            later.sleep(Duration::from_secs(3_600)).await;
+            later.sleep(Duration::from_hours(1)).await;
         })
         .detach();
         let value = rt.spawn(async { 4 }).await.expect("the task should finish");

@@ -27,7 +27,7 @@ fn the_first_reading_has_a_past() {
 fn real_time_passes_after_a_paused_clock_has_jumped_almost_a_day() {
     in_a_new_process(|| {
         on_a_paused_clock(async |rt| {
-            tokio::time::advance(Duration::from_secs(23 * 60 * 60)).await;
+            tokio::time::advance(Duration::from_hours(23)).await;
             let _first_reading = rt.now();
         });
         assert_real_time_passes();
@@ -39,7 +39,7 @@ fn real_time_passes_after_any_jump_that_follows_the_first_reading() {
     in_a_new_process(|| {
         on_a_paused_clock(async |rt| {
             let start = rt.now();
-            let month = Duration::from_secs(30 * 24 * 60 * 60);
+            let month = Duration::from_hours(30 * 24);
             tokio::time::advance(month).await;
             assert_eq!(rt.now() - start, month);
         });

@@ -26,12 +26,12 @@ fn timed_out(errors: &[CloseError]) -> Vec<(&str, Duration)> {
 fn without_a_limit_closing_takes_its_time() {
     Sim::run(0, |rt| async move {
         let outcome = ResourceScope::new(&rt).run(async |scope| {
-            let day = Duration::from_secs(86_400);
+            let day = Duration::from_hours(24);
             let own = rt.clone();
             scope.defer("slow", async move || own.sleep(day).await);
         });
         outcome.await.into_value().unwrap();
-        assert_eq!(rt.now(), Instant::ZERO + Duration::from_secs(86_400));
+        assert_eq!(rt.now(), Instant::ZERO + Duration::from_hours(24));
     });
 }
 

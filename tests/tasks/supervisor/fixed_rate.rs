@@ -37,7 +37,7 @@ in_virtual_time!(
     the_schedule_recovers_from_a_run_that_times_out,
 );
 
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 fn supervisor(rt: &impl Runtime) -> Supervisor {
     Supervisor::new(rt, &CancellationToken::new())
@@ -185,7 +185,7 @@ async fn a_failure_is_reported_with_the_time_until_the_next_run<R: Runtime>(rt: 
 
 async fn the_schedule_recovers_from_a_run_that_times_out<R: Runtime>(rt: R) {
     let tasks = supervisor(&rt);
-    let minute = Duration::from_secs(60);
+    let minute = Duration::from_mins(1);
     let (inner, recovery) = (rt.clone(), rt.now() + minute);
     let job = async move || {
         let sync = inner.sleep(if inner.now() < recovery { HOUR } else { ms(1) });

@@ -476,7 +476,7 @@ fn old_restarts_do_not_count() {
         let restart = Restart::new().backoff(every).give_up_after(3, Duration::from_secs(25));
         let tasks = Supervisor::new(&rt, &stop).restart(restart).unwrap();
         tasks.spawn("worker", || async {});
-        rt.sleep(Duration::from_secs(3_600)).await;
+        rt.sleep(Duration::from_hours(1)).await;
         assert!(!stop.is_cancelled());
         assert!(tasks.stats().tasks[0].restarts > 300);
     });

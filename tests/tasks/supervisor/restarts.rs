@@ -36,8 +36,8 @@ in_virtual_time!(
 );
 
 const QUICK: Restart = Restart::new().backoff(Backoff::constant(ms(1)));
-const MINUTE: Duration = Duration::from_secs(60);
-const HOUR: Duration = Duration::from_secs(3_600);
+const MINUTE: Duration = Duration::from_mins(1);
+const HOUR: Duration = Duration::from_hours(1);
 
 async fn a_transient_task_is_restarted_until_it_succeeds<R: Runtime>(rt: R) {
     let stop = CancellationToken::new();

@@ -19,10 +19,10 @@ mod timeout_exact;
 
 use std::time::Duration;
 
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// The longest duration that a setting accepts.
-const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
+const CENTURY: Duration = Duration::from_hours(100 * 365 * 24);
 
 const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)

@@ -31,7 +31,7 @@ const IS_CHILD: &str = "MTAIO_THREAD_CHILD";
 const SCHEDULES: usize = 1_000;
 
 /// A seed takes seconds, so after this much time, the OS thread must be blocked.
-const STALLED: Duration = Duration::from_secs(300);
+const STALLED: Duration = Duration::from_mins(5);
 
 /// The seed that the child process is exploring.
 static SEED: AtomicU64 = AtomicU64::new(0);

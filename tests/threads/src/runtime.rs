@@ -14,7 +14,7 @@ use crate::threads::block_on;
 pub const MS: Duration = Duration::from_millis(1);
 
 /// A timeout that never fires.
-pub const NEVER: Duration = Duration::from_secs(3600);
+pub const NEVER: Duration = Duration::from_hours(1);
 
 /// Longer timers never fire, so that a timeout can't hide a lost wake-up.
 const MAX_TIMER: Duration = Duration::from_secs(2);

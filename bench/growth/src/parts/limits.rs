@@ -11,7 +11,7 @@ use mtaio_runtime::RuntimeExt;
 use super::{ITEM, Item, waiting};
 use crate::measure::Part;
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 pub(super) fn parts() -> Vec<Part> {
     vec![

@@ -31,7 +31,7 @@ const WARM_UP_JOBS_PER_INSTANCE: usize = 30;
 /// How long polls take to back off after the warm-up.
 const COOL_DOWN: Duration = Duration::from_secs(2);
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_mins(1);
 
 #[derive(Clone, Copy, Deserialize, Serialize)]
 pub(crate) struct Trial {

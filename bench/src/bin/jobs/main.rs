@@ -37,7 +37,7 @@ usage: jobs [OPTIONS] [NAME]...
 ";
 
 /// A benchmark that takes longer than this fails.
-const TIMEOUT: Duration = Duration::from_secs(300);
+const TIMEOUT: Duration = Duration::from_mins(5);
 
 #[derive(Default)]
 struct Options {

@@ -20,7 +20,7 @@ use tower::{Layer, ServiceExt, service_fn};
 use crate::database::{self, BACKLOG, Cost};
 
 const SECOND: Duration = Duration::from_secs(1);
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// The polls in each turn of the lease. Beside nine waiters, a leader makes about one call in 40.
 const POLLS: u64 = 78;

@@ -68,7 +68,7 @@ impl Stream {
     }
 
     pub(crate) fn with_client<T>(&self, call: impl AsyncFnOnce(Context) -> Result<T>) -> T {
-        let timeout = Duration::from_secs(120);
+        let timeout = Duration::from_mins(2);
         let options =
             ConnectOptions::new().connection_timeout(timeout).request_timeout(Some(timeout));
         let result = mtaio_tokio::block_on(async |_| {

@@ -9,7 +9,7 @@ use neutral_client::{Directory, DirectoryConfig, DirectoryError};
 use crate::service::{Reaction, Service};
 use crate::simulated;
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 #[test]
 fn concurrent_and_later_calls_share_one_request() {

@@ -141,7 +141,7 @@ fn health_follows_the_circuit_breaker() {
             assert!(seen.contains(&Health::Down), "{seen:?}");
             let stats = directory.stats().breaker;
             assert!(stats.opened >= 1 && stats.refused >= 1, "{stats:?}");
-            rt.sleep(Duration::from_secs(60)).await;
+            rt.sleep(Duration::from_mins(1)).await;
             for seats in 1_000..1_003 {
                 directory.seats(&format!("N{seats}")).await.unwrap();
             }

@@ -103,7 +103,7 @@ pub(crate) fn a_deleted_queue_loses_no_copy(queue: &RabbitQueue) {
         // The returned dead letters arrive among the confirmations of the retries.
         let failure = &Failure::new("malformed");
         let replies = messages.iter().enumerate().map(|(id, message)| async move {
-            let retry = Reply::Retry(Duration::from_secs(3_600));
+            let retry = Reply::Retry(Duration::from_hours(1));
             let reply = if id % 10 == 9 { Reply::Dead(failure) } else { retry };
             while broker.reply(message, reply).await.is_err() {
                 assert!(id % 10 == 9, "a retry should be stored");

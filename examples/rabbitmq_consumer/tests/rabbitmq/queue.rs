@@ -33,7 +33,7 @@ impl RabbitQueue {
         let result = mtaio_tokio::block_on(async |rt| {
             let io = async_rs::Runtime::tokio_current();
             let broker = Rabbit::connect(&rt, io, &self.url, &self.name, 200).await?;
-            let output = timeout(&rt, Duration::from_secs(240), call(&broker)).await??;
+            let output = timeout(&rt, Duration::from_mins(4), call(&broker)).await??;
             broker.close().await?;
             anyhow::Ok(output)
         });

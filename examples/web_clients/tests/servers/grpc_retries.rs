@@ -95,7 +95,7 @@ async fn only_calls_that_no_server_has_processed_are_retried<I, E, B>(
     service.expect([Code::Cancelled]);
     let breaker = BreakerSettings {
         min_calls: Some(1),
-        open_for: Duration::from_secs(3_600),
+        open_for: Duration::from_hours(1),
         ..BreakerSettings::default()
     };
     let timeout = Some(Duration::from_millis(200));

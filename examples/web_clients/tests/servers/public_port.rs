@@ -24,7 +24,7 @@ use tower::Layer;
 
 use crate::hyper;
 
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 fn layer(rt: &Tokio, ignores_callers: bool) -> ReceiveDeadline {
     let layer = ReceiveDeadline::new(rt, HOUR).unwrap();

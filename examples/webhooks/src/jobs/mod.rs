@@ -20,7 +20,7 @@ pub use self::ping::Ping;
 pub use self::replay::Replay;
 use crate::{AnyError, Webhooks};
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 pub(crate) fn register(
     rt: &impl Runtime,

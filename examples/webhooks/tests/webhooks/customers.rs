@@ -84,7 +84,7 @@ fn one_customer_delays_no_other() {
         assert_eq!(count("healthy"), EVENTS, "a healthy customer should not be delayed by others");
         let (_, dead) = call(&hooks, "GET", DEAD, String::new()).await;
         assert!(dead.contains("bad-url") && dead.contains("status 410"), "{dead}");
-        rt.sleep(Duration::from_secs(20 * 3_600)).await;
+        rt.sleep(Duration::from_hours(20)).await;
         assert_eq!((count("busy"), count("slow"), count("failing")), (EVENTS, EVENTS, 0));
 
         // Dead deliveries wait for an administrator.
@@ -95,7 +95,7 @@ fn one_customer_delays_no_other() {
             let path = format!("/admin/queues/deliveries/jobs/{id}/retry");
             assert_eq!(call(&hooks, "POST", &path, String::new()).await.0, status);
         }
-        rt.sleep(Duration::from_secs(3_600)).await;
+        rt.sleep(Duration::from_hours(1)).await;
         assert!(count("failing") > 0);
         stop.cancel();
         delivering.await.unwrap().into_result().unwrap();

@@ -211,7 +211,7 @@ fn a_ping_reports_how_the_customer_responded() {
 #[test]
 fn the_digest_is_sent_at_seven() {
     simulate(async |app, sim| {
-        let day = Duration::from_secs(24 * 3_600);
+        let day = Duration::from_hours(24);
         sim.set_wall_clock(
             SystemTime::UNIX_EPOCH + 20_000 * day + Duration::from_secs(7 * 3_600 - 60),
         );

@@ -116,7 +116,7 @@ async fn scenario(rt: &impl Network, url: &str) {
 fn replicas_migrate_at_startup_and_lose_nothing_when_killed() {
     let postgres = mtaio_test::postgres::Server::start();
     let url = postgres.url();
-    let limit = Duration::from_secs(120);
+    let limit = Duration::from_mins(2);
     mtaio_tokio::block_on(async |rt| timeout(&rt, limit, scenario(&rt, &url)).await)
         .unwrap()
         .unwrap();

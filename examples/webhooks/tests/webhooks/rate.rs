@@ -60,7 +60,7 @@ fn a_delivery_that_waits_for_its_rate_holds_no_worker() {
         submit(&hooks, "newcomer", "welcome").await;
         rt.sleep(Duration::from_secs(1)).await;
         assert_eq!(received.lock().unwrap().last().unwrap().0, "newcomer");
-        rt.sleep(Duration::from_secs(60)).await;
+        rt.sleep(Duration::from_mins(1)).await;
         assert_eq!(received.lock().unwrap().len(), 3 * CUSTOMERS + 1);
     });
 }

@@ -65,7 +65,7 @@ fn replicas_share_deliveries_and_take_over() {
             }
         }
         // The deliveries of a dead replica are free after its lease of 30 s.
-        rt.sleep(Duration::from_secs(60)).await;
+        rt.sleep(Duration::from_mins(1)).await;
         let accepted = accepted.lock().unwrap();
         let by_one = accepted.values().flatten().filter(|(_, sender)| *sender == one.ip()).count();
         assert!(by_one > 0 && by_one < EVENTS, "both replicas should deliver events: {accepted:?}");

@@ -16,7 +16,7 @@ use crate::{serve, settings, submit};
 
 #[test]
 fn a_delivery_waits_as_long_as_its_customer_asks() {
-    const PAUSE: Duration = Duration::from_secs(120);
+    const PAUSE: Duration = Duration::from_mins(2);
     Sim::run(0, |rt| async move {
         let (net, requests) = (Net::new(&rt), Arc::new(Mutex::new(Vec::new())));
         let (clock, seen) = (rt.clone(), Arc::clone(&requests));

@@ -28,10 +28,10 @@ const MIN_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The same for dead jobs whose number is unchanged. They are probably the same ones, unless a
 /// retention limit removes one for each that dies.
-const UNCHANGED_INTERVAL: Duration = Duration::from_secs(60);
+const UNCHANGED_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The least time between two reads of a healthy queue's running jobs.
-const ROUTINE_INTERVAL: Duration = Duration::from_secs(60);
+const ROUTINE_INTERVAL: Duration = Duration::from_mins(1);
 
 /// The entries of all queues, by name.
 #[derive(Default)]

@@ -22,13 +22,13 @@ use crate::{DelayReason, JobState, Selection};
 pub(super) const MAX_PATTERNS: usize = 100;
 
 /// An error is recent for this long after a job has died of it.
-pub(super) const RECENT: Duration = Duration::from_secs(3_600);
+pub(super) const RECENT: Duration = Duration::from_hours(1);
 
 /// A queue is behind once its next job has waited this long.
-const BEHIND: Duration = Duration::from_secs(60);
+const BEHIND: Duration = Duration::from_mins(1);
 
 /// An attempt that has run for this long is shown even if its queue is not behind.
-pub(super) const LONG_RUN: Duration = Duration::from_secs(300);
+pub(super) const LONG_RUN: Duration = Duration::from_mins(5);
 
 const READ_TIMEOUT: Duration = Duration::from_secs(8);
 

@@ -11,7 +11,7 @@ use mtaio_runtime::{DynRuntime, Instant, Runtime, RuntimeExt};
 use serde_json::Value;
 use tower_service::Service;
 
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// How long the operator reads the question before more jobs arrive.
 const HESITATION: Duration = Duration::from_millis(100);

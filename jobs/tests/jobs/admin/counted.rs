@@ -30,7 +30,7 @@ async fn only_counted_jobs_change_in_a_file() {
 #[tokio::test]
 #[ignore = "needs redis-server"]
 async fn only_counted_jobs_change_on_a_real_redis() {
-    const PATIENCE: Duration = Duration::from_secs(60);
+    const PATIENCE: Duration = Duration::from_mins(1);
     let rt = Tokio::current().unwrap();
     let server = Server::start();
     let node = RedisNode::builder(server.url().parse().unwrap());

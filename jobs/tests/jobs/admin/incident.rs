@@ -13,7 +13,7 @@ use mtaio_sim::Sim;
 use super::stores::UNREACHABLE;
 use super::{HOUR, admin_of, queue};
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 /// So many queues that the overview keeps their counts for 50 s.
 pub(super) fn many_queues(rt: &Sim) -> Admin {

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::stores::UNREACHABLE;
 use super::{HOUR, queue};
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 const TENANTS: [(&str, usize); 6] =
     [("acme", 140), ("globex", 37), ("initech", 12), ("umbrella", 9), ("hooli", 4), ("wayne", 2)];
 

@@ -200,7 +200,7 @@ fn a_step_costs_the_same_after_many_steps() {
 
 #[test]
 fn finished_jobs_and_empty_groups_leave_no_rows() {
-    const MINUTE: Duration = Duration::from_secs(60);
+    const MINUTE: Duration = Duration::from_mins(1);
     Sim::run(0, |rt| async move {
         let store = MemoryStore::new();
         let queue = Direct::with(&rt, store.clone(), |builder| {

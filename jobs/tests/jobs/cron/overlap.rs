@@ -17,7 +17,7 @@ use crate::support::proxy::{Call, Hook, Proxy};
 use crate::support::stores::{Notes, builder, stores};
 
 const SECOND: Duration = Duration::from_secs(1);
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 /// An instance whose clock shows this many seconds after midnight. Failed jobs wait an hour for their retry.
 fn instance(rt: &Sim, store: &Arc<dyn JobStore>, seconds: u64) -> JobQueue<String> {

@@ -15,8 +15,8 @@ use crate::support::instance::Outages;
 use crate::support::proxy::Proxy;
 use crate::support::stores::{Notes, builder, push, run_calls, stores};
 
-const MINUTE: Duration = Duration::from_secs(60);
-const HOUR: Duration = Duration::from_secs(60 * 60);
+const MINUTE: Duration = Duration::from_mins(1);
+const HOUR: Duration = Duration::from_hours(1);
 
 fn queue<R: Runtime>(rt: &R, store: &MemoryStore) -> JobQueue<String> {
     builder("reports").build(rt, store.clone()).unwrap()

@@ -31,7 +31,7 @@ fn a_store_works_while_the_blocking_pool_is_full() {
             push(&queue, &["b", "c"]).await;
             run_calls(&queue, 2, 3, async |_| Ok(())).await.succeeded
         };
-        let succeeded = timeout(&rt, Duration::from_secs(60), work).await;
+        let succeeded = timeout(&rt, Duration::from_mins(1), work).await;
         barrier.wait();
         blocker.await.unwrap();
         assert_eq!(succeeded.ok(), Some(3));

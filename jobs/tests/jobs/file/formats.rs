@@ -22,7 +22,7 @@ pub(crate) fn sample(name: &str) -> Vec<u8> {
     unpack(&fs::read(Path::new(SAMPLES).join(name)).unwrap())
 }
 
-const AGE: Duration = Duration::from_secs(100 * 365 * 24 * 60 * 60);
+const AGE: Duration = Duration::from_hours(100 * 365 * 24);
 
 fn queue<R: Runtime>(rt: &R, folder: &Folder) -> JobQueue<String> {
     let builder: JobQueueBuilder<String> = JobQueue::builder("mails").remember(AGE, 100);

@@ -32,7 +32,7 @@ fn open<R: Runtime>(
 ) -> JobQueue<String> {
     let store = FileStore::open(folder.file().with_file_name(file)).unwrap();
     let queue = JobQueue::builder(name.map_or("mails", String::as_str));
-    queue.max_attempts(1).remember(Duration::from_secs(60), 1).build(rt, store).unwrap()
+    queue.max_attempts(1).remember(Duration::from_mins(1), 1).build(rt, store).unwrap()
 }
 
 /// Job 1's value is larger than a page.
@@ -50,7 +50,7 @@ async fn fill<R: Runtime>(rt: &R, folder: &Folder) -> Vec<u8> {
         queue.push(&value(&id)).id(id).await.unwrap();
     }
     run_calls(&queue, 1, DEAD as usize, async |_| Err("no".to_owned())).await;
-    queue.push(&value(0)).id(0).delay(Duration::from_secs(3_600)).await.unwrap();
+    queue.push(&value(0)).id(0).delay(Duration::from_hours(1)).await.unwrap();
     let ids: Vec<u64> = (1..JOBS).collect();
     for group in ids.chunks(50) {
         let values: Vec<String> = group.iter().map(value).collect();
@@ -77,7 +77,7 @@ async fn run<R: Runtime>(rt: &R, queue: &JobQueue<String>, how: &str) {
             Ok(())
         });
         // A value that can't be decoded never reaches the handler, so the run would hang.
-        let report = mtaio::time::timeout(rt, Duration::from_secs(60), report).await.expect(how);
+        let report = mtaio::time::timeout(rt, Duration::from_mins(1), report).await.expect(how);
         assert_eq!(report.succeeded, waiting, "{how}");
     }
 }
@@ -199,7 +199,7 @@ fn wrong_values_and_ended_jobs_do_not_come_back() {
     let folder = Folder::new();
     mtaio_tokio::block_on(async |rt| {
         let queue = open(&rt, &folder, "jobs.db", None);
-        queue.push(&value(1)).id(1).delay(Duration::from_secs(3_600)).await.unwrap();
+        queue.push(&value(1)).id(1).delay(Duration::from_hours(1)).await.unwrap();
         let small = value(2);
         let pushes = (2..1_002).map(|id| queue.push(&small).id(id).into_future());
         futures_util::future::try_join_all(pushes).await.unwrap();

@@ -187,7 +187,7 @@ pub(super) async fn wait_for_starts(sim: &Sim, app: &App, count: usize) {
     let began = sim.now();
     while app.log().starts.len() < count {
         let elapsed = sim.now() - began;
-        assert!(elapsed < Duration::from_secs(600), "the pool should keep starting jobs");
+        assert!(elapsed < Duration::from_mins(10), "the pool should keep starting jobs");
         sim.sleep(100 * MICROSECOND + elapsed / 50).await;
     }
 }

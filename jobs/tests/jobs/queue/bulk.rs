@@ -14,7 +14,7 @@ use crate::support::proxy::{Call, Hook, Proxy};
 use crate::support::stores::{Notes, builder, queues, stores};
 
 const SECOND: Duration = Duration::from_secs(1);
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// Fails permanently, with the job's value as the error.
 async fn give_up(job: Job<String>) -> Result<(), GiveUp> {

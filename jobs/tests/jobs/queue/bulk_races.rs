@@ -12,7 +12,7 @@ use crate::support::proxy::Proxy;
 use crate::support::stores::{Notes, builder};
 
 const SECOND: Duration = Duration::from_secs(1);
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// A queue for the workers, and the same queue for an operator whose calls take a second.
 fn worker_and_operator(rt: &Sim) -> (JobQueue<u32>, JobQueue<u32>) {

@@ -14,7 +14,7 @@ use crate::queue::bulk::{Slow, add_dead, ids};
 use crate::support::proxy::{Call, Hook, Proxy};
 use crate::support::stores::{builder, stores};
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 /// Runs a worker that makes every job a dead job.
 async fn work_for(rt: &impl Runtime, queue: &JobQueue<String>, time: Duration) {

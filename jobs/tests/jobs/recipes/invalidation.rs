@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 include!("invalidation_recipe.rs");
 
 const SECOND: Duration = Duration::from_secs(1);
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 struct App {
     jobs: Jobs<Arc<Self>>,
@@ -37,7 +37,7 @@ fn open(
         .node("cache", node.clone())
         .default_ttl(HOUR);
     let names =
-        LayeredCache::builder(&shared.build(rt)?).local_ttl(Duration::from_secs(60)).build()?;
+        LayeredCache::builder(&shared.build(rt)?).local_ttl(Duration::from_mins(1)).build()?;
     Ok(Arc::new(App { jobs: jobs.register(invalidate).build()?, names }))
 }
 

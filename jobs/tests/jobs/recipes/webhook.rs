@@ -12,7 +12,7 @@ use crate::support::simulated::secs;
 include!("../../../../examples/recipes/jobs_wait_for_webhook.rs");
 
 const WINDOW: Duration = Duration::from_secs(100);
-const COOLING_OFF: Duration = Duration::from_secs(60);
+const COOLING_OFF: Duration = Duration::from_mins(1);
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Paid {

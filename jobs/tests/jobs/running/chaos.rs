@@ -57,7 +57,7 @@ async fn scenario(sim: Sim, struck: &AtomicU64) {
     struck.fetch_add(has_struck.into(), Ordering::Relaxed);
 
     pushing.await.unwrap();
-    let end = sim.now() + Duration::from_secs(600);
+    let end = sim.now() + Duration::from_mins(10);
     while queue.counts().await.unwrap().jobs() > 0 {
         assert!(sim.now() < end, "jobs are stuck: {:?}", queue.counts().await);
         sim.sleep(Duration::from_millis(100)).await;
@@ -73,7 +73,7 @@ fn no_job_is_lost_and_order_is_kept() {
     let struck = AtomicU64::new(0);
     let faults = Faults::new()
         .late_timers(Duration::from_millis(3))
-        .wall_clock_jumps(Duration::from_secs(60));
+        .wall_clock_jumps(Duration::from_mins(1));
     let explore = Explore::new().seeds(0..mtaio_test::scaled(SEEDS)).faults(faults).allow_leaks();
     let explored = Sim::explore(explore, |sim| scenario(sim, &struck));
     let (struck, runs) = (struck.into_inner(), explored.runs());
@@ -113,7 +113,7 @@ fn caps_order_steps_and_statuses_hold_while_jobs_are_operated() {
     let explore = Explore::new()
         .seeds(0..mtaio_test::scaled(40))
         .faults(faults)
-        .max_time(Duration::from_secs(600));
+        .max_time(Duration::from_mins(10));
     let runs = Sim::explore(explore.allow_leaks(), |sim| operated_scenario(sim, &struck)).runs();
     assert!(struck.into_inner() * 2 >= runs, "few runs had a fault while a job ran");
 }

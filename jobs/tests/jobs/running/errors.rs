@@ -79,7 +79,7 @@ fn retry_delay(
 
 #[test]
 fn give_up_and_retry_after_work_through_every_wrapping() {
-    const MINUTE: Duration = Duration::from_secs(60);
+    const MINUTE: Duration = Duration::from_mins(1);
     for wrapping in 0..WRAPPINGS {
         for in_pipeline in [false, true] {
             let case = format!("wrapping {wrapping}, in a pipeline: {in_pipeline}");
@@ -104,7 +104,7 @@ macro_rules! flattened {
 
 #[test]
 fn give_up_and_retry_after_survive_flatten_err() {
-    const MINUTE: Duration = Duration::from_secs(60);
+    const MINUTE: Duration = Duration::from_mins(1);
     let wrappers: [fn(BoxError) -> BoxError; 5] = [
         |error| flattened!(PolicyError::Failed(error)),
         |error| flattened!(PolicyError::Failed(anyhow::Error::from_boxed(error))),

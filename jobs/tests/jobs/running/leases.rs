@@ -82,13 +82,13 @@ fn losing_a_lease_uses_up_an_attempt() {
 #[test]
 fn a_removed_job_is_dropped_soon() {
     Sim::run(0, |rt| async move {
-        let hour = Duration::from_secs(60 * 60);
+        let hour = Duration::from_hours(1);
         let queue: JobQueue<String> =
             builder("tests").lease(hour).build(&rt, MemoryStore::new()).unwrap();
         queue.push(&"endless".to_owned()).id("a").await.unwrap();
         let run = queue.run(1, async |_job| std::future::pending::<Result<(), String>>().await);
         let remove = async {
-            rt.sleep(Duration::from_secs(60)).await;
+            rt.sleep(Duration::from_mins(1)).await;
             assert!(queue.remove("a").await.unwrap());
             rt.sleep(Duration::from_secs(11)).await;
             assert_eq!(queue.stats().lost, 1);

@@ -126,7 +126,7 @@ async fn one_cancelled_job_does_not_cancel_its_batch<R: Runtime>(rt: R) {
         let batches = pipeline::<JobError>().batch(batch, send).build().unwrap();
 
         let serving = batches.serve(&rt, &queue).until(&stop).into_future();
-        let _ = mtaio::time::timeout(&rt, Duration::from_secs(60), serving).await;
+        let _ = mtaio::time::timeout(&rt, Duration::from_mins(1), serving).await;
         let mut sent = notes.all();
         sent.sort();
         assert_eq!(sent, ["b", "c"]);

@@ -11,7 +11,7 @@ use mtaio_jobs::{JobQueue, JobQueueBuilder, MemoryStore};
 use mtaio_runtime::Runtime;
 
 /// Half of how long the ids in sample files are remembered.
-pub(crate) const DECADES: Duration = Duration::from_secs(50 * 365 * 24 * 60 * 60);
+pub(crate) const DECADES: Duration = Duration::from_hours(50 * 365 * 24);
 
 /// The settings that a queue passes to its store.
 pub(crate) fn info_of<R: Runtime>(rt: &R, builder: JobQueueBuilder<String>) -> QueueInfo {
@@ -60,7 +60,7 @@ impl Direct {
         store: impl JobStore,
         settings: impl FnOnce(JobQueueBuilder<String>) -> JobQueueBuilder<String>,
     ) -> Self {
-        let builder = JobQueue::builder("mails").lease(Duration::from_secs(60 * 60));
+        let builder = JobQueue::builder("mails").lease(Duration::from_hours(1));
         Self { store: Arc::new(store), info: info_of(rt, settings(builder.max_jobs(u64::MAX))) }
     }
 

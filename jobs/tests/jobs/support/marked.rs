@@ -7,7 +7,7 @@ use mtaio_jobs::store::{DelayReason, Detail, End, Ended, JobStore, Start, Starte
 use mtaio_jobs::{JobQueue, MemoryStore};
 use mtaio_sim::Sim;
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 /// When the jobs were pushed, since 1970. One of them died half an hour later.
 const PUSHED: Duration = Duration::from_secs(1_800_000_000);

@@ -104,7 +104,7 @@ pub(crate) use run_together;
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 type Handled<'a> = BoxFuture<'a, anyhow::Result<()>>;
 

@@ -95,7 +95,7 @@ mod beside_lua {
     #[test]
     fn the_copies_reply_like_the_real_scripts() {
         let hashes = &SCRIPTS.map(sha1_of);
-        let faults = Faults::new().wall_clock_jumps(Duration::from_secs(60));
+        let faults = Faults::new().wall_clock_jumps(Duration::from_mins(1));
         Sim::explore(Explore::new().seeds(0..20).faults(faults), |rt| async move {
             let servers = servers(&rt);
             let both = |command: &str| {

@@ -7,7 +7,7 @@ use mtaio_runtime::Instant;
 use super::PATIENCE;
 
 /// A failure rate is judged over at least this long, and at least `MIN_OUTCOMES` outcomes.
-const PERIOD: Duration = Duration::from_secs(60);
+const PERIOD: Duration = Duration::from_mins(1);
 const MIN_OUTCOMES: f64 = 5.0;
 
 /// This many periods in a row must fail. A bad minute can spoil two.
@@ -17,7 +17,7 @@ const MIN_PERIODS: u32 = 3;
 const MIN_BACKLOG: f64 = 10.0;
 
 /// Work that awaits a retry explains a silence of at most this long.
-const MAX_BACKOFF: Duration = Duration::from_secs(3_600);
+const MAX_BACKOFF: Duration = Duration::from_hours(1);
 
 /// What a reading says about a component's failures.
 #[derive(Clone, Copy)]

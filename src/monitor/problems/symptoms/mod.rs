@@ -22,7 +22,7 @@ use crate::monitor::metrics::snapshot::{Labels, Snapshot};
 use crate::sync::Shrink;
 
 /// Work must make no progress for this long. Failures are forgotten after the same time.
-const PATIENCE: Duration = Duration::from_secs(300);
+const PATIENCE: Duration = Duration::from_mins(5);
 
 /// Symptoms take minutes to appear, so readings that follow each other more closely are skipped.
 const MIN_INTERVAL: Duration = Duration::from_secs(5);

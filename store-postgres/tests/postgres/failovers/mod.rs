@@ -19,7 +19,7 @@ use crate::proxy::Proxy;
 use crate::server::{Server, deadpool};
 
 /// A time that even an overloaded machine does not need.
-const PATIENCE: Duration = Duration::from_secs(120);
+const PATIENCE: Duration = Duration::from_mins(2);
 const SECOND: Duration = Duration::from_secs(1);
 /// How long the recipes keep a connection to a read-only server.
 const MIN_AGE: Duration = Duration::from_secs(5);

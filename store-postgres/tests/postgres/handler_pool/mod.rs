@@ -9,7 +9,7 @@ use crate::server::Server;
 
 include!("../../../../examples/recipes/postgres_sqlx_ping.rs");
 
-const PATIENCE: Duration = Duration::from_secs(120);
+const PATIENCE: Duration = Duration::from_mins(2);
 
 pub(crate) fn guides_options(rt: &Tokio) -> PgPoolOptions {
     pool_options(rt)

@@ -16,7 +16,7 @@ include!("../../../../examples/recipes/jobs_invalidate_cache.rs");
 
 const URL: &str = "MTAIO_TEST_WRITER_URL";
 const SCHEMA: &str = "MTAIO_TEST_WRITER_SCHEMA";
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]
@@ -75,7 +75,7 @@ fn instance(url: &str, schema: &Schema, node: impl CacheNode) -> Result<Arc<App>
     let shared =
         DistributedCache::builder().namespace("mtaio").node("cache", node).default_ttl(HOUR);
     let names = LayeredCache::builder(&shared.node_timeout(PATIENCE).build(&rt)?)
-        .local_ttl(Duration::from_secs(60))
+        .local_ttl(Duration::from_mins(1))
         .build()?;
     Ok(Arc::new(App { jobs: jobs.build()?, pool, names }))
 }

@@ -14,7 +14,7 @@ use sqlx::PgPool;
 
 use super::{PATIENCE, Setup};
 
-const DAY: Duration = Duration::from_secs(86_400);
+const DAY: Duration = Duration::from_hours(24);
 
 struct App {
     jobs: Jobs<Arc<Self>>,

@@ -57,7 +57,7 @@ use crate::server::{Server, deadpool, sqlx_pool, unique_schema};
 use crate::versions::Migration;
 
 /// A time that even an overloaded machine does not need.
-const PATIENCE: Duration = Duration::from_secs(120);
+const PATIENCE: Duration = Duration::from_mins(2);
 
 const fn ms(millis: u64) -> Duration {
     Duration::from_millis(millis)

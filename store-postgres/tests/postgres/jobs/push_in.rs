@@ -42,7 +42,7 @@ async fn a_job_exists_exactly_when_its_transaction_commits() -> anyhow::Result<(
 #[ignore = "needs PostgreSQL"]
 async fn a_job_keeps_its_options() -> anyhow::Result<()> {
     let setup = Setup::new();
-    let (queue, hour) = (setup.queue(), Duration::from_secs(3_600));
+    let (queue, hour) = (setup.queue(), Duration::from_hours(1));
     let text = "'); drop table job; --\0\\x";
     let push = queue.push(&1).id(text).key(text).group(text).priority(Priority::High);
     let mut tx = setup.pool.begin().await?;

@@ -8,7 +8,7 @@ use super::{PATIENCE, Setup};
 
 include!("../../../../examples/recipes/jobs_settle_in_postgres.rs");
 
-const DAY: Duration = Duration::from_secs(86_400);
+const DAY: Duration = Duration::from_hours(24);
 
 #[tokio::test]
 #[ignore = "needs PostgreSQL"]

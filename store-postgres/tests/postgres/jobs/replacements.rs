@@ -11,7 +11,7 @@ use super::attempts::{Attempts, fail};
 use super::inbox::SMALL_BATCHES;
 use super::{Setup, builder, run_all};
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 /// Stops the server's clock, this many minutes after a fixed time.
 fn set_clock(setup: &Setup<'_>, minutes: i64) {

@@ -103,7 +103,7 @@ async fn neither_a_reader_of_the_view_nor_an_older_migration_interferes() -> any
 async fn once_migrated_a_push_from_sql_expires_from_when_it_is_due() -> anyhow::Result<()> {
     let setup = Setup::migrated_by(version_sql::<4>);
     setup.store.migrate().await?;
-    let queue = setup.build(builder().expire_after(Duration::from_secs(6 * 3_600)));
+    let queue = setup.build(builder().expire_after(Duration::from_hours(6)));
     setup.sql(
         "select mtaio.push('jobs', to_jsonb(hours), run_at => now() + hours * interval '1 hour')
          from unnest(array[0, 2, 4, 8]) hours;

@@ -52,7 +52,7 @@ async fn resume_releases_the_jobs_that_wait_for_a_rate() -> Result<()> {
 #[ignore = "needs PostgreSQL"]
 async fn the_job_of_a_crashed_worker_keeps_its_slot_until_the_clock_has_caught_up() -> Result<()> {
     let setup = Setup::new();
-    let queue = setup.build(builder().max_running(1).lease(Duration::from_secs(1_800)));
+    let queue = setup.build(builder().max_running(1).lease(Duration::from_mins(30)));
     set_clock_ahead(&setup, DAY);
     queue.push(&1).id("crashed").await?;
 

@@ -93,7 +93,7 @@ impl Instance {
             queue: JobQueue::builder(name).build(rt, store.build(rt)?)?,
             lease: lease.build(rt)?,
             once: once.build(rt)?,
-            layered: LayeredCache::builder(&shared).local_ttl(Duration::from_secs(60)).build()?,
+            layered: LayeredCache::builder(&shared).local_ttl(Duration::from_mins(1)).build()?,
             shared,
             name: name.to_owned(),
             value: value.to_owned(),

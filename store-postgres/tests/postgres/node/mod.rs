@@ -17,10 +17,10 @@ use mtaio_tokio::Tokio;
 use crate::server::{Server, deadpool, sqlx_pool, unique_schema};
 
 /// A timeout that even an overloaded machine does not reach.
-const PATIENCE: Duration = Duration::from_secs(60);
+const PATIENCE: Duration = Duration::from_mins(1);
 
 /// A TTL that outlasts any test.
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// A migrated schema, and the runtime and driver of its instances.
 struct Setup<'a> {

@@ -29,7 +29,7 @@ use mtaio_tokio::Tokio;
 use serde::{Deserialize, Serialize};
 
 /// A timeout that is long enough even for an overloaded machine.
-const PATIENCE: Duration = Duration::from_secs(120);
+const PATIENCE: Duration = Duration::from_mins(2);
 
 const SECOND: Duration = Duration::from_secs(1);
 

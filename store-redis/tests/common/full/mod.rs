@@ -20,7 +20,7 @@ use mtaio_test::redis::Server;
 
 use crate::common::hosts::{On, PATIENCE};
 
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// A client that supports all components.
 pub(crate) trait Node: ScriptNode + StreamNode + Clone {}

@@ -158,7 +158,7 @@ fn reload(component: &dyn Reload, section: &str, new: &Settings) -> Result<()> {
 
 pub(super) async fn reload_a_cache_ttl(client: &Client) -> Result<()> {
     let cache = LayeredCache::builder(&cache::<Order>(client, Json)?)
-        .local_ttl(Duration::from_secs(60))
+        .local_ttl(Duration::from_mins(1))
         .build()?;
     reload(&cache, "layered_caches", &json!({ "local_ttl": "5s" }))
 }

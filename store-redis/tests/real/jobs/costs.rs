@@ -99,10 +99,10 @@ async fn workers_poll_without_permission_for_wakeups(on: On) {
 async fn costs(on: &On, size: u32) -> Vec<u64> {
     let server = Server::start();
     let store = RedisJobs::new(&on.node(&server));
-    let builder = JobQueue::<u32>::builder("jobs").lease(Duration::from_secs(3_600));
+    let builder = JobQueue::<u32>::builder("jobs").lease(Duration::from_hours(1));
     let queue = builder.build(&on.rt, store.clone()).expect("valid settings");
     let info: &QueueInfo = queue.push(&0).into_new_job().expect("valid job").0;
-    let due = on.rt.wall_clock() + Duration::from_secs(3_600);
+    let due = on.rt.wall_clock() + Duration::from_hours(1);
     queue.group("paused").pause().await.expect("`pause` should succeed");
     let waiting = (0..size).map(|_| queue.push(&0).group("paused"));
     let delayed = (0..size).map(|_| queue.push(&0).at(due));

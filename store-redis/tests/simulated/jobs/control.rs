@@ -53,7 +53,7 @@ async fn chaos(sim: Sim, struck: &AtomicU64) {
 fn caps_order_steps_and_statuses_hold() {
     let struck = AtomicU64::new(0);
     let explore = Explore::new().seeds(0..15).faults(Faults::new().late_timers(ms(3)));
-    let explore = explore.max_time(Duration::from_secs(600)).allow_leaks();
+    let explore = explore.max_time(Duration::from_mins(10)).allow_leaks();
     let runs = Sim::explore(explore, |sim| chaos(sim, &struck)).runs();
     assert!(struck.into_inner() * 2 >= runs, "few runs had a fault while a job ran");
 }

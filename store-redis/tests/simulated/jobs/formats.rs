@@ -13,7 +13,7 @@ use mtaio_test::ms;
 
 use super::World;
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 fn queue(sim: &Sim, store: impl JobStore) -> JobQueue<String> {
     JobQueue::builder("jobs").remember(5 * MINUTE, 1_000).build(sim, store).unwrap()

@@ -14,8 +14,8 @@ use mtaio_sim::net::Link;
 use super::World;
 use super::formats::info;
 
-pub(super) const MINUTE: Duration = Duration::from_secs(60);
-pub(super) const HOUR: Duration = Duration::from_secs(3_600);
+pub(super) const MINUTE: Duration = Duration::from_mins(1);
+pub(super) const HOUR: Duration = Duration::from_hours(1);
 
 /// A client of one queue.
 pub(super) struct Process {

@@ -18,7 +18,7 @@ use mtaio_test::ms;
 
 use super::World;
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 /// A message and a take need 3 ms on the simulated network. Another call may be in flight.
 const IMMEDIATELY: Duration = ms(7);
 

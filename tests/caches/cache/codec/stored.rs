@@ -106,7 +106,7 @@ async fn data_from_earlier_releases_is_readable<R: Runtime>(rt: R) {
     }
     assert_eq!((read("absent").await, read("removed").await), (None, None));
     let layered = LayeredCache::builder(&text)
-        .local_ttl(Duration::from_secs(60))
+        .local_ttl(Duration::from_mins(1))
         .build()
         .expect("valid settings");
     let load = async || -> Result<Option<String>, String> { Err("nobody has to load it".into()) };

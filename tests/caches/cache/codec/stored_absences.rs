@@ -46,7 +46,7 @@ async fn open(rt: &Sim) -> (MemoryNode, LayeredCache<String, u32>) {
     (
         node,
         LayeredCache::builder(&shared.build(rt).unwrap())
-            .local_ttl(Duration::from_secs(60))
+            .local_ttl(Duration::from_mins(1))
             .build()
             .unwrap(),
     )
@@ -88,7 +88,7 @@ fn an_absence_is_written_in_the_form_that_earlier_releases_read() {
             (cache.remote(), "acme/ada", TAGGED_ABSENCE),
             (&untagged, "acme/bob", UNTAGGED_ABSENCE),
         ] {
-            cache.insert_absent(&key.to_owned(), Duration::from_secs(60)).await.unwrap();
+            cache.insert_absent(&key.to_owned(), Duration::from_mins(1)).await.unwrap();
             let written = node.get(format!("rows:v1:{key}").as_bytes()).await.unwrap().unwrap();
             assert_eq!(form(&written), form(expected), "{key}");
         }

@@ -79,7 +79,7 @@ fn a_refresh_claim_is_honored_and_written_under_the_same_key() {
     Sim::run(0, |rt| async move {
         let (node, shared) = open(&rt);
         let cache = LayeredCache::builder(&shared)
-            .local_ttl(Duration::from_secs(60))
+            .local_ttl(Duration::from_mins(1))
             .refresh_ahead(0.1)
             .build()
             .unwrap();

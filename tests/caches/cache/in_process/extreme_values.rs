@@ -53,7 +53,7 @@ fn extreme_ttls() {
         assert_eq!(cache.get("tick"), Some(3));
         rt.sleep(Duration::from_nanos(1)).await;
         assert_eq!(cache.get("tick"), None);
-        rt.sleep(Duration::from_secs(300) - Duration::from_nanos(2)).await;
+        rt.sleep(Duration::from_mins(5) - Duration::from_nanos(2)).await;
         assert_eq!(cache.get("default"), Some(4));
         rt.sleep(Duration::from_nanos(1)).await;
         assert_eq!(cache.get("default"), None);

@@ -139,7 +139,7 @@ async fn an_expired_value_is_reported_before_the_next_one_is_there<R: Runtime>(r
 async fn an_expired_value_stays_if_the_next_one_is_not_inserted<R: Runtime>(rt: R) {
     let list = Told::default();
     let cache = TtlCache::builder(100)
-        .stale_on_error(Duration::from_secs(60))
+        .stale_on_error(Duration::from_mins(1))
         .on_removed({
             let list = Arc::clone(&list);
             move |key, value, cause| push(&list, *key, *value, cause)

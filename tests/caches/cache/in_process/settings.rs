@@ -13,7 +13,7 @@ use mtaio_test::{Gate, WORKER, done_or_dropped, on_every_runtime, survives};
 
 use crate::cache::in_process::below;
 
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// Settings under which nothing expires during the test.
 fn any_settings<R: Runtime>(rt: &R) -> CacheSettings {

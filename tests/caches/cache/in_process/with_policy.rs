@@ -37,7 +37,7 @@ async fn a_cached_result_skips_the_call<R: Runtime>(rt: R) {
     let (cache, calls) = (cache(&rt), Calls::default());
     let retry = Retry::constant(ms(1)).max_attempts(3).any_error().build().expect("valid settings");
     let policy = Policy::builder(&rt)
-        .deadline(Duration::from_secs(60))
+        .deadline(Duration::from_mins(1))
         .retry(retry)
         .timeout(Duration::from_secs(50))
         .build()

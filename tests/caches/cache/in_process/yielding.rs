@@ -46,7 +46,7 @@ async fn a_shared_cache<R: Runtime>(rt: R) {
     ends(&rt, || remote.get(&7)).await;
     ends(&rt, || remote.settled()).await;
     let cache = LayeredCache::builder(&remote)
-        .local_ttl(Duration::from_secs(60))
+        .local_ttl(Duration::from_mins(1))
         .build()
         .expect("valid settings");
     ends(&rt, || cache.get(&7)).await;

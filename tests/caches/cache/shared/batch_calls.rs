@@ -34,7 +34,7 @@ async fn many_keys_wait_for_their_turn<R: Runtime>(rt: R) {
     let remote = over(&nodes, 1).node_calls(10).node_timeout(ms(5_000));
     let remote = remote.build(&rt).expect("valid settings");
     let cache = LayeredCache::builder(&remote)
-        .local_ttl(Duration::from_secs(60))
+        .local_ttl(Duration::from_mins(1))
         .build()
         .expect("valid settings");
     let keys: Vec<u32> = (0..500).collect();
@@ -57,7 +57,7 @@ async fn many_keys_take_one_request_per_node<R: Runtime>(rt: R) {
     // More than the keys of each node, and fewer than all keys.
     let remote = over(&nodes, 1).node_calls(60).build(&rt).expect("valid settings");
     let cache = LayeredCache::builder(&remote)
-        .local_ttl(Duration::from_secs(60))
+        .local_ttl(Duration::from_mins(1))
         .build()
         .expect("valid settings");
     let (asked, began) = (AtomicU64::new(0), AtomicU64::new(0));
@@ -79,7 +79,7 @@ async fn many_keys_take_one_request_per_node<R: Runtime>(rt: R) {
     assert_eq!(cache.get_or_load_many(&keys, &load).await.ok(), Some(values(&keys)));
     assert_eq!(calls(&nodes), [2; 3]);
     let other = LayeredCache::builder(&remote)
-        .local_ttl(Duration::from_secs(60))
+        .local_ttl(Duration::from_mins(1))
         .build()
         .expect("valid settings");
     let again = [&keys[..], &keys[..]].concat();
@@ -104,7 +104,7 @@ async fn one_rejected_value_does_not_affect_the_others<R: Runtime>(rt: R) {
         DistributedCache::<u32, String>::builder().namespace("mtaio").node("ada", node.clone());
     let remote = remote.max_value_size(2_000).build(&rt).expect("valid settings");
     let cache = LayeredCache::builder(&remote)
-        .local_ttl(Duration::from_secs(60))
+        .local_ttl(Duration::from_mins(1))
         .build()
         .expect("valid settings");
     let value = |key: u32| "x".repeat([10, 1_500, 20, 3_000, 30][key as usize]);
@@ -120,7 +120,7 @@ async fn loads_in_flight_are_joined<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(1));
     let remote = over(&nodes, 1).build(&rt).expect("valid settings");
     let cache = LayeredCache::builder(&remote)
-        .local_ttl(Duration::from_secs(60))
+        .local_ttl(Duration::from_mins(1))
         .build()
         .expect("valid settings");
     let asked = Arc::new(AtomicU64::new(0));
@@ -198,7 +198,7 @@ async fn a_node_without_write_many_gets_a_bounded_number_of_calls<R: Runtime>(rt
         DistributedCache::<u32, u64>::builder().namespace("mtaio").node("ada", Arc::clone(&node));
     let shared = shared.node_calls(8).node_timeout(ms(5_000)).build(&rt);
     let cache = LayeredCache::builder(&shared.expect("valid settings"))
-        .local_ttl(Duration::from_secs(60))
+        .local_ttl(Duration::from_mins(1))
         .build();
     let cache = cache.expect("valid settings");
     let load = async |keys: Vec<u32>| Ok::<_, ()>(keys.into_iter().map(|key| (key, 7)));
@@ -215,7 +215,7 @@ async fn without_nodes_the_origin_is_asked_once<R: Runtime>(rt: R) {
     let nodes = three(&rt, ms(0));
     let remote = over(&nodes, 1).build(&rt).expect("valid settings");
     let cache = LayeredCache::builder(&remote)
-        .local_ttl(Duration::from_secs(60))
+        .local_ttl(Duration::from_mins(1))
         .build()
         .expect("valid settings");
     nodes.iter().for_each(|node| node.set_link(Link::Down));
@@ -236,7 +236,7 @@ async fn more_keys_than_calls_take_several_writes<R: Runtime>(rt: R) {
     let remote = over(&nodes[..1], 1).node_calls(10).node_timeout(ms(5_000));
     let remote = remote.build(&rt).expect("valid settings");
     let cache = LayeredCache::builder(&remote)
-        .local_ttl(Duration::from_secs(60))
+        .local_ttl(Duration::from_mins(1))
         .build()
         .expect("valid settings");
     let loads = AtomicU64::new(0);

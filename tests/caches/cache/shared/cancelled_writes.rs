@@ -63,7 +63,7 @@ async fn a_value_read_during_a_cancelled_write_is_not_trusted<R: Runtime>(rt: R)
         let shared = DistributedCache::<u32, u64>::builder().namespace("mtaio").node("ada", gated);
         let shared = shared.build(&rt).expect("valid settings");
         let cache = LayeredCache::builder(&shared)
-            .local_ttl(Duration::from_secs(60))
+            .local_ttl(Duration::from_mins(1))
             .build()
             .expect("valid settings");
         assert_eq!(cache.get(&1).await.ok(), Some(Some(1)));

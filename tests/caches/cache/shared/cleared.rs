@@ -18,7 +18,7 @@ fn two<R: Runtime>(rt: &R, node: &MemoryNode) -> [Cache; 2] {
             DistributedCache::<u32, u64>::builder().namespace("mtaio").node("ada", node.client());
         let remote = remote.build(rt).expect("valid settings");
         LayeredCache::builder(&remote)
-            .local_ttl(Duration::from_secs(60))
+            .local_ttl(Duration::from_mins(1))
             .build()
             .expect("valid settings")
     })

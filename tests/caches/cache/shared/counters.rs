@@ -79,7 +79,7 @@ fn a_stale_reply_is_no_load_and_a_failure_only_if_the_loader_ran() {
     Sim::run(0, |rt| async move {
         let shared = over(&three(&rt, ms(0)), 1).default_ttl(TTL).build(&rt).unwrap();
         let cache = LayeredCache::builder(&shared)
-            .local_ttl(Duration::from_secs(60))
+            .local_ttl(Duration::from_mins(1))
             .stale_on_error(100 * TTL)
             .build()
             .unwrap();
@@ -132,7 +132,7 @@ fn a_batch_fails_only_for_the_keys_that_its_loader_was_given() {
     Sim::run(0, |rt| async move {
         let shared = over(&three(&rt, ms(0)), 1).build(&rt).unwrap();
         let cache =
-            LayeredCache::builder(&shared).local_ttl(Duration::from_secs(60)).build().unwrap();
+            LayeredCache::builder(&shared).local_ttl(Duration::from_mins(1)).build().unwrap();
         shared.insert(&0, &7).await.unwrap();
 
         let down = async |_| Err::<Vec<_>, _>(());

@@ -21,7 +21,7 @@ fn a_failing_origin_is_backed_off() {
         let remote = over(&nodes[..1], 1).default_ttl(SECOND);
         let remote = remote.build(&rt).unwrap();
         let cache = LayeredCache::builder(&remote)
-            .local_ttl(Duration::from_secs(60))
+            .local_ttl(Duration::from_mins(1))
             .stale_on_error(3_600 * SECOND);
         let cache = cache.build().unwrap();
         cache.insert(&1, &10).await.unwrap();

@@ -8,8 +8,8 @@ use mtaio_sim::{Explore, Sim};
 use mtaio_test::caches::promises::{Client, check};
 use mtaio_test::caches::slow_loads;
 
-const MINUTE: Duration = Duration::from_secs(60);
-const DAY: Duration = Duration::from_secs(86_400);
+const MINUTE: Duration = Duration::from_mins(1);
+const DAY: Duration = Duration::from_hours(24);
 
 #[test]
 fn a_memory_node_keeps_the_promises() {
@@ -31,7 +31,7 @@ fn a_cache_that_outlives_its_simulation_leaks_no_task() {
             .build(&rt);
         let cache = LayeredCache::builder(&shared.unwrap())
             .invalidations(invalidations)
-            .stale_on_error(Duration::from_secs(60));
+            .stale_on_error(Duration::from_mins(1));
         let cache = cache.build().unwrap();
         cache.insert(&0, &7).await.unwrap();
         cache

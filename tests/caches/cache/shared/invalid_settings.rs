@@ -60,7 +60,7 @@ fn layered() {
         let node = MemoryNode::new(&rt, 1_000).unwrap();
         let remote = DistributedCache::builder().namespace("mtaio").node("ada", node).build(&rt);
         let remote: DistributedCache<u32, u64> = remote.unwrap();
-        let builder = || LayeredCache::builder(&remote).local_ttl(Duration::from_secs(60));
+        let builder = || LayeredCache::builder(&remote).local_ttl(Duration::from_mins(1));
         let allowed = "expected more than zero and at most 100 years";
         refused(
             builder().local_capacity(0).build(),

@@ -18,7 +18,7 @@ use crate::cache::shared::picky::{DENIED, FULL, Picky, READ_ONLY, ReadError};
 use crate::cache::shared::{NAMES, alone, three};
 
 pub const SECOND: Duration = Duration::from_secs(1);
-pub const HOUR: Duration = Duration::from_secs(3_600);
+pub const HOUR: Duration = Duration::from_hours(1);
 
 /// How long a node takes to get what it has missed.
 pub const REPLAY: Duration = Duration::from_secs(5);
@@ -110,7 +110,7 @@ async fn a_deleted_row_stays_deleted_after_its_record_of_absence<R: Runtime>(rt:
         let nodes = three(&rt, ms(2));
         let [remover, reader] = [(); 2].map(|()| cache(&rt, &nodes));
         let near = LayeredCache::builder(&reader)
-            .local_ttl(Duration::from_secs(60))
+            .local_ttl(Duration::from_mins(1))
             .build()
             .expect("valid settings");
         let read = async || near.get_or_load(&0, async || Ok::<_, ()>(None)).await.ok();
@@ -180,7 +180,7 @@ fn a_removal_is_replayed_wherever_its_caller_is_dropped() {
                 let reader = cache(&rt, nodes);
                 let remover = builder(nodes).node_calls(3).build(&rt).unwrap();
                 let remover = LayeredCache::builder(&remover)
-                    .local_ttl(Duration::from_secs(60))
+                    .local_ttl(Duration::from_mins(1))
                     .build()
                     .unwrap();
                 reader.insert_many(keys.iter().map(|key| (key, &7))).await.unwrap();
@@ -372,7 +372,7 @@ fn reading_removed_keys_does_not_open_the_breaker_of_a_read_only_node() {
         let nodes = Picky::new(&rt);
         let shared = cache(&rt, &nodes);
         let remover =
-            LayeredCache::builder(&shared).local_ttl(Duration::from_secs(60)).build().unwrap();
+            LayeredCache::builder(&shared).local_ttl(Duration::from_mins(1)).build().unwrap();
         fill(&shared).await;
         nodes[0].reject(READ_ONLY);
         remover.remove(&0).await.unwrap_err();

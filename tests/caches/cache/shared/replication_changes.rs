@@ -9,7 +9,7 @@ use mtaio_test::{in_virtual_time, ms};
 use crate::cache::shared::replays::{HOUR, builder};
 use crate::cache::shared::{Node, alone, three};
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 const KEYS: [u32; 20] = [2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19, 20, 21];
 
 type Cache = DistributedCache<u32, u64>;

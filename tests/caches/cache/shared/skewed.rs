@@ -108,7 +108,7 @@ fn timestamps_that_lead_the_clock_are_logged_once_until_it_catches_up() {
 
         // Another instance adopts the timestamp that it reads, and uses it for its next load.
         let other = LayeredCache::builder(&over(&nodes, 3).build(&rt).unwrap())
-            .local_ttl(Duration::from_secs(60))
+            .local_ttl(Duration::from_mins(1))
             .build()
             .unwrap();
         for key in [1, 2] {

@@ -11,7 +11,7 @@ use mtaio_test::{in_virtual_time, ms};
 use crate::cache::shared::{below, over, three};
 
 const TTL: Duration = Duration::from_secs(10);
-const DAY: Duration = Duration::from_secs(86_400);
+const DAY: Duration = Duration::from_hours(24);
 
 in_virtual_time!(
     seeds = 20;

@@ -14,7 +14,7 @@ use mtaio_test::{first_seeds, ms};
 
 use crate::cache::shared::{below, over, three};
 
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 type Builder = DistributedCacheBuilder<u32, u64>;
 type Cache = LayeredCache<u32, u64>;
@@ -131,7 +131,7 @@ fn a_replica_that_missed_the_invalidation_restores_no_none() {
             shared.insert_absent(&10, HOUR).await.unwrap();
             shared.settled().await;
             let cache =
-                LayeredCache::builder(&shared).local_ttl(Duration::from_secs(60)).build().unwrap();
+                LayeredCache::builder(&shared).local_ttl(Duration::from_mins(1)).build().unwrap();
             assert_eq!(read(&cache, 10, Some(7)).await, None);
 
             nodes[away].set_link(Link::Down);

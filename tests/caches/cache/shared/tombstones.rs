@@ -12,8 +12,8 @@ use crate::cache::shared::picky::Picky;
 use crate::cache::shared::replays::{REPLAY, builder};
 use crate::cache::shared::{Node, over, three};
 
-const MINUTE: Duration = Duration::from_secs(60);
-const DAY: Duration = Duration::from_secs(86_400);
+const MINUTE: Duration = Duration::from_mins(1);
+const DAY: Duration = Duration::from_hours(24);
 
 fn sessions(nodes: &[Node], replicas: usize) -> DistributedCacheBuilder<u32, u64> {
     over(nodes, replicas).namespace("sessions")

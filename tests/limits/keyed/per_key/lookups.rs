@@ -150,7 +150,7 @@ in_virtual_time!(
 fn an_open_breaker_is_evicted_once_it_would_admit_a_probe() {
     Sim::run(0, |rt| async move {
         let breakers = per_key(&rt, move |rt| {
-            CircuitBreaker::builder(rt).window(1).open_for(Duration::from_secs(60)).build()
+            CircuitBreaker::builder(rt).window(1).open_for(Duration::from_mins(1)).build()
         });
         breakers.get("down").unwrap().try_begin().unwrap().failure();
         rt.sleep(Duration::from_secs(59)).await;

@@ -19,8 +19,8 @@ type Busy = RetryAfter;
 type Tenant = Policy<Busy>;
 type Make<T> = fn(&DynRuntime) -> Result<T, ConfigError>;
 
-const MINUTE: Duration = Duration::from_secs(60);
-const DAY: Duration = Duration::from_secs(86_400);
+const MINUTE: Duration = Duration::from_mins(1);
+const DAY: Duration = Duration::from_hours(24);
 
 /// 100 calls a day.
 fn quota(rt: &impl Runtime) -> Result<WindowLimiter, ConfigError> {

@@ -12,7 +12,7 @@ use mtaio::keyed::PerKey;
 use mtaio::{Instant, Runtime, RuntimeExt};
 use mtaio_test::in_virtual_time;
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 /// It is down for an hour, which is much longer than keys may be idle.
 #[derive(Clone)]

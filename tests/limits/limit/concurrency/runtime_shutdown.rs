@@ -16,7 +16,7 @@ use mtaio_test::{
 };
 use mtaio_tokio::CurrentTokio;
 
-const DAY: Duration = Duration::from_secs(86_400);
+const DAY: Duration = Duration::from_hours(24);
 
 fn daily() -> Rate {
     Rate::per_day(1).expect("valid rate")

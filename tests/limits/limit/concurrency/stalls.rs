@@ -10,7 +10,7 @@ use mtaio_runtime::{Instant, Runtime, TaskName};
 use mtaio_sim::Sim;
 
 const LATENCY: Duration = Duration::from_millis(500);
-const STALL: Duration = Duration::from_secs(600);
+const STALL: Duration = Duration::from_mins(10);
 
 /// A runtime whose clock the test sets.
 #[derive(Clone)]

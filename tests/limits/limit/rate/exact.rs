@@ -11,7 +11,7 @@ use mtaio_test::{Wakes, poll_with};
 
 use crate::limit::rate::{at, limiter, ms, per_second};
 
-const DAY: Duration = Duration::from_secs(86_400);
+const DAY: Duration = Duration::from_hours(24);
 
 /// When `count` calls after an empty bucket are admitted, by `retry_after`.
 fn time_of(limiter: &RateLimiter, start: Instant, count: u32) -> Duration {

@@ -89,7 +89,7 @@ fn keys_take_forty_bytes_each_at_most() {
         assert!(stats.bytes as i64 >= taken.bytes_current);
 
         // All but a hundredth of the keys are idle. Look-ups of the active ones free their memory.
-        let later = now + Duration::from_secs(86_400);
+        let later = now + Duration::from_hours(24);
         let live = COUNT / 100;
         let fresh = KeyedRateLimiter::<u64>::new(&rt, keyed.rate(), 1).unwrap();
         let needs = measure(|| {

@@ -177,7 +177,7 @@ fn the_largest_costs_saturate() {
     for_each_kind(async |_, limiter, _| {
         let reservations = join_all((0..QUOTA).map(|_| limiter.reserve(1))).await;
         reservations.into_iter().for_each(|reservation| reservation.unwrap().settle(u32::MAX));
-        assert!(limiter.retry_after() > Duration::from_secs(100 * 365 * 24 * 3_600));
+        assert!(limiter.retry_after() > Duration::from_hours(100 * 365 * 24));
     });
 }
 

@@ -169,7 +169,7 @@ fn a_time_window_forgets_old_calls() {
 #[test]
 fn it_opens_after_a_century() {
     Sim::run(0, |rt| async move {
-        rt.sleep(Duration::from_secs(100 * 365 * 24 * 3_600)).await;
+        rt.sleep(Duration::from_hours(100 * 365 * 24)).await;
         for config in [
             BreakerSettings { slow_after: Some(SECOND), slow_rate: 1.0, ..SMALL },
             BreakerSettings { time_window: Some(SECOND), ..SMALL },
@@ -218,7 +218,7 @@ fn a_retry_waits_for_it() {
     Sim::run(0, |rt| async move {
         let breaker = breaker(&rt, SMALL);
         crate::policy::breaker::open(&breaker);
-        let retry = mtaio::policy::Retry::constant(Duration::from_secs(60)).only_retryable();
+        let retry = mtaio::policy::Retry::constant(Duration::from_mins(1)).only_retryable();
         let retry = retry.build().unwrap();
         let answer = retry.run(&rt, async |_: mtaio::policy::Attempt| {
             breaker.run(async { Ok::<_, std::convert::Infallible>(rt.now()) }).await

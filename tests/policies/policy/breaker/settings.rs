@@ -19,7 +19,7 @@ fn the_builder_and_the_settings_have_the_same_defaults() {
 
 #[test]
 fn invalid_settings_are_named_with_their_value() {
-    const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
+    const CENTURY: Duration = Duration::from_hours(100 * 365 * 24);
 
     Sim::run(0, |rt| async move {
         let bad_rates = [

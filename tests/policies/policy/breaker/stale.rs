@@ -6,7 +6,7 @@ use mtaio_sim::Sim;
 
 use crate::policy::breaker::{SECOND, SMALL, breaker, call, open};
 
-const MINUTE: std::time::Duration = std::time::Duration::from_secs(60);
+const MINUTE: std::time::Duration = std::time::Duration::from_mins(1);
 
 /// Settings with both kinds of windows.
 const BOTH: [BreakerSettings; 2] = [SMALL, BreakerSettings { time_window: Some(MINUTE), ..SMALL }];

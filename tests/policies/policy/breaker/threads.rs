@@ -13,7 +13,7 @@ use crate::policy::breaker::{DEFAULTS, breaker, builder, call};
 
 const THREADS: u64 = 4;
 const NANO: Duration = Duration::from_nanos(1);
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// Runs `body` on several threads, which begin together.
 fn at_once(body: impl Fn(u64) + Sync) {

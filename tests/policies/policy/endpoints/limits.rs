@@ -21,7 +21,7 @@ fn paced(servers: &Servers, period: Duration) -> EndpointsBuilder<usize> {
 
 /// Too slow to refill during a test.
 fn bucket(rt: &Sim, burst: u32) -> RateLimiter {
-    RateLimiter::new(rt, Rate::new(1, Duration::from_secs(86_400)).unwrap(), burst).unwrap()
+    RateLimiter::new(rt, Rate::new(1, Duration::from_hours(24)).unwrap(), burst).unwrap()
 }
 
 #[test]

@@ -233,7 +233,7 @@ fn a_pause_keeps_the_tokens_of_a_daily_quota() {
     explore(|rt| async move {
         let servers = Servers::new(&rt, &[throttles(1_000)]);
         let daily =
-            RateLimiter::new(&rt, Rate::new(1_000, Duration::from_secs(86_400)).unwrap(), 1_000)
+            RateLimiter::new(&rt, Rate::new(1_000, Duration::from_hours(24)).unwrap(), 1_000)
                 .unwrap();
         let quota = daily.clone();
         let endpoints = servers.builder().configure(move |_, endpoint| {
@@ -272,7 +272,7 @@ fn a_suspension_holds_back_waiters_and_is_never_shortened() {
 fn a_call_that_is_cancelled_on_standby_leaks_nothing_and_blocks_nobody() {
     survives(|rt| async move {
         let servers = Servers::new(&rt, &[UP; 3]);
-        let day = Rate::new(1, Duration::from_secs(86_400)).unwrap();
+        let day = Rate::new(1, Duration::from_hours(24)).unwrap();
         let limits = [(); 3].map(|()| {
             (RateLimiter::new(&rt, day, 10).unwrap(), ConcurrencyLimiter::new(&rt, 1).unwrap())
         });

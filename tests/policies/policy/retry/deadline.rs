@@ -12,7 +12,7 @@ use crate::policy::retry::{SECOND, ms};
 
 on_every_runtime!(seeds = 10; it_stops_immediately_if_the_next_attempt_would_be_too_late);
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 async fn it_stops_immediately_if_the_next_attempt_would_be_too_late<R: Runtime>(rt: R) {
     let retry = Retry::constant(MINUTE).any_error().build().expect("valid settings");

@@ -19,7 +19,7 @@ on_every_runtime!(
     a_spread_delay_is_never_shorter_than_requested,
 );
 
-const DAY: Duration = Duration::from_secs(86_400);
+const DAY: Duration = Duration::from_hours(24);
 
 async fn a_delay_above_the_maximum_ends_the_retry_immediately<R: Runtime>(rt: R) {
     let retry = Retry::exponential(ms(1)).max_delay(2 * SECOND);

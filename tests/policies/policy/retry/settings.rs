@@ -8,7 +8,7 @@ use mtaio::time::Backoff;
 
 use crate::policy::retry::{SECOND, ms};
 
-const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3_600);
+const CENTURY: Duration = Duration::from_hours(100 * 365 * 24);
 
 #[track_caller]
 fn is_refused<T>(built: Result<T, ConfigError>, field: &str, value: &str) {

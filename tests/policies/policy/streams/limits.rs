@@ -60,7 +60,7 @@ fn endpoints<P: Limiter + Clone>(rt: &impl Runtime, count: usize, permits: &P) -
 
 /// Too slow to refill during a test.
 fn daily() -> Rate {
-    Rate::new(1, Duration::from_secs(24 * 3_600)).unwrap()
+    Rate::new(1, Duration::from_hours(24)).unwrap()
 }
 
 fn used(tokens: &RateLimiter) -> u32 {

@@ -13,7 +13,7 @@ use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
 use mtaio_test::{in_virtual_time, ms, on_every_runtime};
 
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// What a batch function has seen.
 #[derive(Default)]
@@ -146,7 +146,7 @@ fn answered_in_time(concurrency: Option<usize>) -> usize {
         }
         let results = join_all(requests).await;
         // The model still works through the batches of callers who have left.
-        rt.sleep(Duration::from_secs(300)).await;
+        rt.sleep(Duration::from_mins(5)).await;
         results.iter().filter(|result| matches!(result, Ok(Ok(Ok(_))))).count()
     })
 }

@@ -12,7 +12,7 @@ use mtaio_test::{Held, Host, LONG, TokioPaused, eventually, in_virtual_time, ms,
 
 use super::{Log, SECOND};
 
-const MINUTE: Duration = Duration::from_secs(60);
+const MINUTE: Duration = Duration::from_mins(1);
 
 /// The second at which a call began, and its key and value.
 type Call = (u64, u32, &'static str);

@@ -10,8 +10,8 @@ use mtaio::{GiveUp, RetryAfter, Runtime, RuntimeExt};
 use mtaio_test::{in_virtual_time, ms, on_every_real_runtime};
 
 const SECOND: Duration = Duration::from_secs(1);
-const MINUTE: Duration = Duration::from_secs(60);
-const HOUR: Duration = Duration::from_secs(3_600);
+const MINUTE: Duration = Duration::from_mins(1);
+const HOUR: Duration = Duration::from_hours(1);
 
 #[derive(Debug, thiserror::Error)]
 #[error("400 Bad Request")]

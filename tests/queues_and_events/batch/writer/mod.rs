@@ -22,8 +22,8 @@ use mtaio::batch::{BatchWriter, BatchWriterBuilder};
 use mtaio::{GiveUp, RetryAfter, Runtime, RuntimeExt, with_causes};
 
 const SECOND: Duration = Duration::from_secs(1);
-const MINUTE: Duration = Duration::from_secs(60);
-const HOUR: Duration = Duration::from_secs(3_600);
+const MINUTE: Duration = Duration::from_mins(1);
+const HOUR: Duration = Duration::from_hours(1);
 
 type BoxError = Box<dyn Error + Send + Sync>;
 

@@ -46,7 +46,7 @@ struct World {
 const FAST: Link = Link::new().latency(ms(1));
 
 fn check<F: Future<Output = ()>>(link: Link, scenario: impl Fn(World) -> F) {
-    let explore = Explore::new().max_polls(20_000).max_time(Duration::from_secs(600));
+    let explore = Explore::new().max_polls(20_000).max_time(Duration::from_mins(10));
     let run = |seed, broken| {
         explore.run_seed(seed, |rt| {
             let net = Net::new(&rt);

@@ -259,7 +259,7 @@ async fn a_stop_requeues_items_in_flight<R: Runtime>(rt: R) {
             if n == 3 {
                 stopping.cancel();
             }
-            clock.sleep(if n == 2 { Duration::from_secs(3600) } else { ms(200) }).await;
+            clock.sleep(if n == 2 { Duration::from_hours(1) } else { ms(200) }).await;
             Ok::<_, String>(())
         })
         .build()
@@ -299,7 +299,7 @@ async fn work_without_a_lease_is_dropped<R: Runtime>(rt: R) {
         .map_async(Parallel::unordered(2), async move |n: u64| {
             if n == 1 && first.swap(false, Ordering::SeqCst) {
                 taken.lose(1);
-                clock.sleep(Duration::from_secs(3600)).await;
+                clock.sleep(Duration::from_hours(1)).await;
             }
             Ok::<_, String>(())
         })

@@ -173,11 +173,11 @@ fn instance(
         Layout::Replicated { copies, .. } => shared.replication(copies),
     };
     if follows_guide {
-        shared = shared.namespace("users").default_ttl(Duration::from_secs(3_600));
+        shared = shared.namespace("users").default_ttl(Duration::from_hours(1));
     }
 
     let mut layered = LayeredCache::builder(&shared.build(rt).expect("valid settings"))
-        .local_ttl(Duration::from_secs(60));
+        .local_ttl(Duration::from_mins(1));
     if follows_guide {
         layered = layered.keep_near_while_unreachable(ms(1_000));
     }

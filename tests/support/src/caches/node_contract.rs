@@ -166,7 +166,7 @@ pub async fn many_keys_are_loaded_together<R: Runtime>(rt: &R, node: impl CacheN
     let shared = DistributedCache::<u32, u32>::builder().node("redis", node).namespace("many");
     let shared = shared.node_timeout(ms(60_000)).build(rt).expect("valid settings");
     let cache = LayeredCache::builder(&shared)
-        .local_ttl(Duration::from_secs(60))
+        .local_ttl(Duration::from_mins(1))
         .build()
         .expect("valid settings");
     let load = async |keys: Vec<u32>| Ok::<_, ()>(keys.into_iter().map(|key| (key, 2 * key)));

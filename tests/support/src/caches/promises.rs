@@ -25,8 +25,8 @@ const SECOND: Duration = Duration::from_secs(1);
 /// The TTL of values whose expiry a test waits for.
 const SHORT: Duration = Duration::from_secs(4);
 /// A timeout that even an overloaded machine does not reach.
-const PATIENCE: Duration = Duration::from_secs(120);
-const HOUR: Duration = Duration::from_secs(3_600);
+const PATIENCE: Duration = Duration::from_mins(2);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// One instance's connection to the server.
 pub struct Client {

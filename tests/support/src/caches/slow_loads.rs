@@ -50,7 +50,7 @@ pub async fn check<N: CacheNode>(rt: &Sim, connect: impl Fn() -> (N, Option<Inva
             DistributedCache::builder().namespace("mtaio").node("cache-1", node).default_ttl(TTL);
         let shared = shared.tags_of(|_, _| ["all"]).build(rt).expect("valid settings");
         let mut cache =
-            LayeredCache::builder(&shared).local_ttl(Duration::from_secs(60)).refresh_ahead(0.5);
+            LayeredCache::builder(&shared).local_ttl(Duration::from_mins(1)).refresh_ahead(0.5);
         if let Some(invalidations) = invalidations {
             cache = cache.invalidations(invalidations);
             is_reported = true;

@@ -14,7 +14,7 @@ use mtaio_sim::Sim;
 use super::service::{Profile, Service, Shape, Unavailable};
 
 /// Every call is over this long after it has arrived.
-const LAST_CALL: Duration = Duration::from_secs(60);
+const LAST_CALL: Duration = Duration::from_mins(1);
 
 const RECOVERY: usize = 60;
 const AFTERMATH: usize = 30;

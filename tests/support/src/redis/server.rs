@@ -29,7 +29,7 @@ pub struct Server {
     process: Option<Child>,
 }
 
-const START: Duration = Duration::from_secs(60);
+const START: Duration = Duration::from_mins(1);
 
 impl Server {
     pub fn is_installed() -> io::Result<bool> {

@@ -9,7 +9,7 @@ use quick_cache::Weighter;
 use crate::sample::{Filled, Outcome, Sample};
 
 /// mtaio's default.
-const TTL: Duration = Duration::from_secs(300);
+const TTL: Duration = Duration::from_mins(5);
 const WEIGHT: u32 = 100;
 
 /// quick_cache has no TTL, so its values carry their expiry.
