@@ -10,7 +10,6 @@
 #![allow(clippy::disallowed_methods)] // An adapter is where the clock and the entropy come from.
 
 use std::collections::BTreeMap;
-use std::future::Future;
 use std::hash::{BuildHasher, RandomState};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;

@@ -1,6 +1,5 @@
 //! Catches panics in user code and returns them as errors.
 
-use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::task::{Context, Poll};

@@ -1,6 +1,5 @@
 //! Runs the sides of a benchmark alternately and compares them.
 
-use std::future::Future;
 use std::hint::black_box;
 use std::ops::Range;
 use std::sync::Arc;

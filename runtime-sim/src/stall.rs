@@ -5,7 +5,7 @@
 //! the clock. Timers and sockets ask before they are ready. A process that never stalls makes no
 //! choice and sets no timer here, so its seeds are unaffected.
 
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::mem;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -10,7 +10,7 @@
 //! the next emit of the same event can reuse them. The registry also tracks which polls are in progress, because
 //! removing a listener has to wait for those polls to finish.
 
-use std::future::{Future, poll_fn, ready};
+use std::future::{poll_fn, ready};
 use std::iter::successors;
 use std::mem;
 use std::pin::Pin;

@@ -1,5 +1,4 @@
 use std::convert::Infallible;
-use std::future::{Future, IntoFuture};
 use std::iter::Enumerate;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};

@@ -1,6 +1,5 @@
 //! The two ways to run a future: as a task of the runtime, or polled in place.
 
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};

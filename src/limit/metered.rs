@@ -1,6 +1,5 @@
 //! Limits that use the response: costs that are settled after the call, and pauses.
 
-use std::future::Future;
 use std::time::Duration;
 
 use mtaio_runtime::Instant;

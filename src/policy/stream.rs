@@ -3,7 +3,7 @@
 //! An attempt runs until its first item, so the stages retry, hedge and time out as for any call. When it succeeds,
 //! they pass what must outlast it to the stream, which releases that at its end.
 
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};

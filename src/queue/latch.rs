@@ -1,4 +1,3 @@
-use std::future::Future;
 use std::sync::Mutex;
 
 use crate::macros::debug_shows;

@@ -1,4 +1,3 @@
-use std::future::Future;
 
 use futures_util::TryFutureExt;
 

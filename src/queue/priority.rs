@@ -1,5 +1,4 @@
 use std::cmp::Reverse;
-use std::future::Future;
 
 use futures_util::TryFutureExt;
 

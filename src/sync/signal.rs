@@ -1,6 +1,5 @@
 //! Wakes the calls that wait for a change.
 
-use std::future::Future;
 use std::sync::Mutex;
 
 use super::lock::lock;

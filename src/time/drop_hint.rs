@@ -5,7 +5,6 @@
 //! since they needn't end with the loader.
 
 use std::cell::Cell;
-use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 

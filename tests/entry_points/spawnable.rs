@@ -7,7 +7,7 @@
 #![allow(clippy::expect_used, clippy::unwrap_used, unreachable_pub, reason = "these are tests")]
 
 use std::convert::Infallible;
-use std::future::{Future, ready};
+use std::future::ready;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

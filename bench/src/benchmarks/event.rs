@@ -1,6 +1,5 @@
 //! An event to ten handlers that add a number to a sum. For emits to overlap, one handler waits.
 
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,5 +1,5 @@
 use std::collections::BTreeMap;
-use std::future::{Future, pending};
+use std::future::pending;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

@@ -1,6 +1,6 @@
 //! A server in memory, and the orders in which the simulator runs a scenario.
 
-use std::future::{Future, pending};
+use std::future::pending;
 use std::io;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};

@@ -11,7 +11,6 @@ mod routers;
 #[cfg(feature = "tracing")]
 mod warnings;
 
-use std::future::Future;
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;

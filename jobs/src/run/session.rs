@@ -1,6 +1,5 @@
 //! Starts the keeper of a run or a pipeline, and lets it outlive them.
 
-use std::future::Future;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll};

@@ -37,7 +37,6 @@ mod table;
 mod update;
 
 use std::any::Any;
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 

@@ -1,5 +1,4 @@
 use std::fmt;
-use std::future::Future;
 
 use crate::{DynRuntime, Runtime};
 

@@ -17,7 +17,6 @@
 //! [`Host::lacks`], and the report lists the checks that don't apply.
 //!
 //! ```no_run
-//! use std::future::Future;
 //! use mtaio_runtime::conformance::{Capability, Host, Suite};
 //! # use mtaio_runtime::DynRuntime as MyRuntime;
 //! # fn my_block_on<F: Future>(_: impl FnOnce(MyRuntime) -> F) -> F::Output { unimplemented!() }
@@ -109,7 +108,6 @@ mod report;
 mod suite;
 
 use std::convert::Infallible;
-use std::future::Future;
 use std::marker::PhantomData;
 
 pub use self::check::Check;

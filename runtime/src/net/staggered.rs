@@ -1,7 +1,7 @@
 //! Staggered connection attempts ("Happy Eyeballs", RFC 8305), for the adapters.
 
 use std::collections::VecDeque;
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::pin::{Pin, pin};

@@ -26,7 +26,7 @@ mod task;
 mod warnings;
 mod write;
 
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::ready;
 use std::time::Duration;

@@ -1,6 +1,5 @@
 //! Tells a flush how its items ended, and shutdowns how the task ended.
 
-use std::future::Future;
 use std::sync::{Arc, Mutex};
 
 use super::error::{Cause, FlushError};

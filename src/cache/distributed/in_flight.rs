@@ -1,6 +1,5 @@
 //! The concurrent requests of one read or write.
 
-use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 

@@ -16,7 +16,6 @@
 
 use std::any::type_name;
 use std::cell::LazyCell;
-use std::future::Future;
 use std::hash::Hash;
 use std::mem;
 use std::pin::pin;

@@ -14,7 +14,7 @@
 //! Tags need no watch, because an invalidation's trace lasts ten times the default time to live.
 
 use std::collections::BTreeMap;
-use std::future::{Future, pending, poll_fn};
+use std::future::{pending, poll_fn};
 use std::hash::{BuildHasher, Hash};
 use std::pin::{Pin, pin};
 use std::sync::Mutex;

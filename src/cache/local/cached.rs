@@ -1,4 +1,3 @@
-use std::future::Future;
 use std::hash::{BuildHasher, Hash};
 
 use super::ttl_cache::TtlCache;

@@ -1,6 +1,5 @@
 //! Calls the function of a `batch_each` stage, once or with retries.
 
-use std::future::Future;
 use std::pin::pin;
 
 use mtaio_runtime::__private::PanicLog;

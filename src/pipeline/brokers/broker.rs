@@ -1,5 +1,4 @@
 use std::error::Error;
-use std::future::Future;
 use std::time::Duration;
 
 use crate::pipeline::serving::source::Failure;

@@ -1,7 +1,6 @@
 //! Calls the broker, and ends each delivery exactly once.
 
 use std::error::Error;
-use std::future::Future;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 

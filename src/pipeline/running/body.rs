@@ -1,6 +1,5 @@
 //! The function that a run calls with each result.
 
-use std::future::Future;
 
 /// The body of a run.
 ///

@@ -1,7 +1,7 @@
 //! A fair lock for each key, shared by all calls and runs of a stage.
 
 use std::cell::RefCell;
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::hash::Hash;
 use std::pin::Pin;
 use std::ptr;

@@ -3,7 +3,6 @@
 //! It is written by hand, because a future around each call would cost more than many calls do. The
 //! stage's own future is built in place, and the state beside it serves one call after another.
 
-use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 

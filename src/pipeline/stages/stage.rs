@@ -1,5 +1,4 @@
 use std::any::type_name;
-use std::future::Future;
 
 use super::blocking::Blocking;
 use crate::callback::Callback;

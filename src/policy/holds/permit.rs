@@ -1,6 +1,6 @@
 //! Permits that outlast their call.
 
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::mem;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};

@@ -1,6 +1,6 @@
 //! The context that all stages of one call share.
 
-use std::future::{Future, Pending, pending};
+use std::future::{Pending, pending};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;

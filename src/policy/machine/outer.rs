@@ -1,7 +1,6 @@
 //! The stages that span all attempts of a call: the deadline, the retry, and the limiters outside
 //! each.
 
-use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;

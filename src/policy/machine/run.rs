@@ -3,7 +3,6 @@
 //! Users compile it for each call site, so it only stores the function and its futures. [`Machine`]
 //! does the rest, and is compiled once for each error type.
 
-use std::future::Future;
 use std::mem::{self, ManuallyDrop};
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::pin::Pin;

@@ -1,7 +1,7 @@
 //! Retry decisions for a batch whose items fail individually.
 
 use std::any::type_name;
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::mem;
 use std::pin::Pin;
 use std::time::Duration;

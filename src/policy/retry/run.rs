@@ -1,7 +1,6 @@
 //! The future of a retry outside a policy.
 
 use std::any::type_name;
-use std::future::Future;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 

@@ -1,6 +1,5 @@
 //! Runtimes with their connectors.
 
-use std::future::Future;
 use std::io;
 use std::sync::mpsc;
 use std::thread;

@@ -1,6 +1,5 @@
 //! Calls that are dropped at every await: no other call gets their replies.
 
-use std::future::Future;
 
 use mtaio::RuntimeExt;
 use mtaio::cache::CacheNode;

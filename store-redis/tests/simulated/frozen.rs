@@ -1,6 +1,5 @@
 //! A process that can be frozen, as by `kill -STOP` or while its virtual machine is moved.
 
-use std::future::Future;
 use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};

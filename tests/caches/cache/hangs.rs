@@ -2,7 +2,6 @@
 
 #![allow(clippy::expect_used, reason = "a test may fail")]
 
-use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;

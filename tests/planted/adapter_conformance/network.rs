@@ -1,6 +1,6 @@
 //! Each network check rejects a network with the fault that it targets.
 
-use std::future::{Future, pending};
+use std::future::pending;
 use std::io::{self, IoSlice};
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;

@@ -1,7 +1,6 @@
 //! How the suite selects checks, and what its reports contain.
 
 use std::collections::HashSet;
-use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::thread;
 use std::time::Duration;

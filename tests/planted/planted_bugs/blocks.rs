@@ -1,7 +1,6 @@
 //! Building blocks for several of the planted bugs. They are correct; the bugs misuse them.
 
 use std::collections::VecDeque;
-use std::future::Future;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 use std::task::{Context, Waker};

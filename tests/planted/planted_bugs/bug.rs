@@ -1,6 +1,5 @@
 //! The type of an entry in the corpus.
 
-use std::future::Future;
 use std::pin::Pin;
 
 use mtaio_sim::{Diagnosis, Sim};

@@ -1,6 +1,6 @@
 //! Leaks: the scenario has ended, but one of its tasks or timers has not.
 
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::Poll;

@@ -1,7 +1,7 @@
 //! Lost wakeups: an event has happened, but a task that waits for it was not woken.
 
 use std::collections::VecDeque;
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};

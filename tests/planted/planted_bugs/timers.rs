@@ -1,6 +1,6 @@
 //! Faults: timers fire late, the wall clock jumps, and tasks are polled without a wakeup.
 
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::Poll;

@@ -1,6 +1,6 @@
 //! A policy allocates nothing for a call that succeeds without queueing.
 
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};
 

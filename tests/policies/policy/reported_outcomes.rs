@@ -1,6 +1,6 @@
 //! The results that a policy reports to limiters and breakers.
 
-use std::future::{Future, pending, ready};
+use std::future::{pending, ready};
 use std::sync::{Arc, Mutex};
 
 use mtaio::RuntimeExt;

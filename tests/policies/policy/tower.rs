@@ -1,6 +1,6 @@
 //! Policies as tower layers.
 
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 

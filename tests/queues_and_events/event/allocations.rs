@@ -1,6 +1,6 @@
 //! A repeated emit allocates its event, and nothing for its handlers.
 
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};

@@ -1,7 +1,6 @@
 //! A task is dropped at its first await, its second, and so on. Another task gets the item or the room
 //! that it waited for.
 
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

@@ -3,7 +3,6 @@
 //! forever,
 //! the simulation would fail.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 

@@ -1,6 +1,5 @@
 //! Fairness, poll by poll.
 
-use std::future::Future;
 use std::mem;
 use std::pin::Pin;
 use std::task::Poll;

@@ -1,6 +1,5 @@
 //! The memory of queues and wait queues after a peak. An oscillating load allocates nothing.
 
-use std::future::Future;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 

@@ -1,6 +1,5 @@
 //! A common trait of the three queues, for tests of their common behaviour.
 
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 

@@ -1,6 +1,5 @@
 //! Many producers and consumers, some of which drop their futures.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::Poll;

@@ -1,6 +1,5 @@
 //! A loop over operations that never wait lets other tasks run, and a timeout around it ends it.
 
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

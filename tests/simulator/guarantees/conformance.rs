@@ -1,7 +1,6 @@
 //! The simulator passes the conformance suite, under many schedules.
 
 use std::env;
-use std::future::Future;
 use std::ops::Range;
 
 use mtaio_runtime::conformance::{Capability, Erased, Host, Suite};

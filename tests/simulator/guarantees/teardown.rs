@@ -1,7 +1,7 @@
 //! After a run, everything has been dropped, even after a failure. The conformance suite covers what every
 //! runtime guarantees after shutdown.
 
-use std::future::{Future, pending, poll_fn};
+use std::future::{pending, poll_fn};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

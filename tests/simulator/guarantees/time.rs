@@ -1,6 +1,6 @@
 //! Virtual time and timers.
 
-use std::future::{Future, pending};
+use std::future::pending;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Waker};

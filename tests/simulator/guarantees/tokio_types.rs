@@ -1,6 +1,5 @@
 //! The table of tokio's types in `runtime-sim/docs/testing.md`.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 

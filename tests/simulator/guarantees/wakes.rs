@@ -1,6 +1,6 @@
 //! What counts as a lost wakeup, with and without periodic timers. See `tests/planted` for more.
 
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::sync::{Arc, Mutex};
 use std::task::{Poll, Waker};
 

@@ -1,6 +1,6 @@
 //! Details: the order of closes, the first of several errors, and the size of buffers.
 
-use std::future::{Future, ready};
+use std::future::ready;
 use std::panic::panic_any;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};

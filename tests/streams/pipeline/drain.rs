@@ -1,6 +1,5 @@
 //! Runs that end before their source, and their drain.
 
-use std::future::Future;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, stream};

@@ -1,6 +1,6 @@
 //! Open batches during a drain in which an item hangs.
 
-use std::future::{IntoFuture, pending};
+use std::future::pending;
 
 use futures_util::future::{BoxFuture, join};
 use futures_util::{Stream, StreamExt, stream};

@@ -1,6 +1,5 @@
 //! Sources that own something that the stages need.
 
-use std::future::IntoFuture;
 
 use futures_util::future::join;
 use futures_util::{Stream, StreamExt, stream};

@@ -1,6 +1,5 @@
 //! Pipelines that several handlers share: set up for the first, closed after the last.
 
-use std::future::IntoFuture;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 

@@ -1,6 +1,5 @@
 //! A source that shares a connection pool with the stages, or owns something that they need.
 
-use std::future::IntoFuture;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,6 +1,5 @@
 //! `Opened::shutdown`: a shared guard drains its calls, and then leaves as `close` would.
 
-use std::future::IntoFuture;
 use std::mem;
 use std::sync::Arc;
 

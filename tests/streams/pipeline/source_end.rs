@@ -1,6 +1,5 @@
 //! The drain of a run whose source has ended.
 
-use std::future::IntoFuture;
 use std::time::Duration;
 
 use futures_util::future::join;

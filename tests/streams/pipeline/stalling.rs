@@ -1,6 +1,5 @@
 //! A runtime for work that blocks its thread.
 
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

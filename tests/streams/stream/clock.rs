@@ -1,6 +1,6 @@
 //! A runtime whose clock moves only when a test moves it, to simulate slow polls.
 
-use std::future::{Future, Pending, pending};
+use std::future::{Pending, pending};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};

@@ -1,6 +1,6 @@
 //! `cancel_all` also reaches the calls that have not started their tasks.
 
-use std::future::{IntoFuture, pending, ready};
+use std::future::{pending, ready};
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;

@@ -1,6 +1,6 @@
 //! `gather` and `map`, and how they collect results.
 
-use std::future::{Future, IntoFuture, pending};
+use std::future::pending;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;

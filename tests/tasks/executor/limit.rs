@@ -1,6 +1,6 @@
 //! The concurrency limit and its fairness.
 
-use std::future::{IntoFuture, pending};
+use std::future::pending;
 use std::task::Poll;
 use std::time::Duration;
 

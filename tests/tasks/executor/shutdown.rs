@@ -1,6 +1,6 @@
 //! How the tasks of an executor end.
 
-use std::future::{IntoFuture, pending};
+use std::future::pending;
 use std::time::Duration;
 
 use mtaio::executor::{Drain, GatherError, RunError};

@@ -1,6 +1,5 @@
 //! A panic ends its own task, is returned to the caller, and affects nothing else.
 
-use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind, panic_any};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};

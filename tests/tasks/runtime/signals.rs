@@ -1,6 +1,5 @@
 //! `shutdown_signal` of the adapters. The last signal ends the process, so each test runs in a copy of it.
 
-use std::future::Future;
 use std::pin::pin;
 use std::process::{self, Command};
 use std::time::Duration;

@@ -1,7 +1,6 @@
 //! After errors and panics every resource is closed, and every failure is reported.
 
 use std::error::Error as _;
-use std::future::Future;
 use std::mem;
 use std::panic::AssertUnwindSafe;
 use std::pin::Pin;

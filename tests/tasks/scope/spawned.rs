@@ -1,6 +1,5 @@
 //! Scopes in spawned tasks. Half of the test is that this file compiles.
 
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

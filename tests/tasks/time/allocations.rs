@@ -1,6 +1,6 @@
 //! Allocations by a timeout. Only the calling thread's are counted.
 
-use std::future::{Future, pending};
+use std::future::pending;
 use std::hint::black_box;
 use std::pin::pin;
 use std::task::{Context, Waker};

@@ -1,7 +1,7 @@
 //! Nested deadline scopes whose inner scope is dropped, moved to another task or polled there: the
 //! outer scope still ends on time, and no task is woken repeatedly.
 
-use std::future::{Future, pending, poll_fn};
+use std::future::{pending, poll_fn};
 use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};

@@ -1,6 +1,6 @@
 //! Timeouts on every runtime.
 
-use std::future::{Future, pending, ready};
+use std::future::{pending, ready};
 use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;

@@ -6,7 +6,6 @@
 //! letters and no report, and panics are not contained.
 
 use std::collections::VecDeque;
-use std::future::Future;
 use std::num::{NonZeroU32, NonZeroUsize};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

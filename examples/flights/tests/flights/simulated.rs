@@ -2,7 +2,7 @@
 //! anywhere can be resumed.
 
 use std::ffi::OsString;
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::iter;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -8,7 +8,6 @@ mod network;
 mod service;
 mod shutdown;
 
-use std::future::Future;
 use std::time::Duration;
 
 use mtaio::{Retryable, Runtime, RuntimeExt};

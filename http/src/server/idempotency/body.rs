@@ -1,7 +1,7 @@
 //! Bodies that are read up to a limit.
 
 use std::fmt;
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::mem;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll, ready};

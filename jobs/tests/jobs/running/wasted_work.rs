@@ -1,7 +1,6 @@
 //! The warnings about jobs that keep running in vain.
 
 use std::collections::BTreeMap;
-use std::future::IntoFuture;
 
 use anyhow::{Result, bail};
 use mtaio::GiveUp;

@@ -1,6 +1,6 @@
 //! A panic ends its own task, is reported, and affects nothing else.
 
-use std::future::{Future, pending};
+use std::future::pending;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,7 +1,7 @@
 //! Tasks run to completion, wherever they were spawned.
 
 use std::cell::Cell;
-use std::future::{Future, pending};
+use std::future::pending;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

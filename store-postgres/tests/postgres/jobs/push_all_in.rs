@@ -1,6 +1,5 @@
 //! Pushing many jobs inside the user's transaction, and what `push_all_in` shares with `push_in` and `finish_in`.
 
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! The task that checks on the first waiter while others wait behind it.
 
-use std::future::{Future, poll_fn};
+use std::future::poll_fn;
 use std::mem;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;

@@ -1,6 +1,6 @@
 //! Redis, and the components that keep their state there.
 
-use std::future::{IntoFuture, pending};
+use std::future::pending;
 
 use futures_util::future::join;
 use mtaio::Runtime;

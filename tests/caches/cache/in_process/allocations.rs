@@ -1,6 +1,5 @@
 //! A full cache allocates almost nothing, because it reuses its slots.
 
-use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Waker};

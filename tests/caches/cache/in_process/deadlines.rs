@@ -1,6 +1,5 @@
 //! A caller's deadline ends only its own wait, not the load that others wait for.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 

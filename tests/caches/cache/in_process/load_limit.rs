@@ -1,6 +1,6 @@
 //! `finish_loads_within`: a load outlives its callers, but not its time limit.
 
-use std::future::{Future, pending};
+use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 

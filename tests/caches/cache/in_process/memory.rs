@@ -1,7 +1,7 @@
 //! A cache frees its memory after a peak, without frequent reallocations.
 
 use std::convert::Infallible;
-use std::future::{Future, pending};
+use std::future::pending;
 use std::pin::Pin;
 use std::task::{Context, Waker};
 use std::time::Duration;

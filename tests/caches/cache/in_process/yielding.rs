@@ -1,7 +1,6 @@
 //! Operations that complete without waiting let other tasks run, so a timeout around a loop of them fires.
 
 use std::convert::Infallible;
-use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -1,7 +1,6 @@
 //! Limiters that outlive the runtime that they were made with, as in a `static` that several tests
 //! use.
 
-use std::future::Future;
 use std::sync::LazyLock;
 use std::time::Duration;
 

@@ -1,6 +1,5 @@
 //! Waiters: their order, their time, and their cost in polls and timers.
 
-use std::future::Future;
 use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};

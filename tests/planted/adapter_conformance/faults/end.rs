@@ -1,6 +1,5 @@
 //! Runtimes that don't shut down properly.
 
-use std::future::Future;
 use std::mem;
 use std::pin::Pin;
 use std::task::{Context, Poll};

@@ -14,7 +14,6 @@ mod subtle;
 mod tasks;
 mod wakers;
 
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};

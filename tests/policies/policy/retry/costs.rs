@@ -1,6 +1,5 @@
 //! A first attempt that succeeds uses neither the clock nor a timer, and allocates nothing.
 
-use std::future::Future;
 use std::hint::black_box;
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};

@@ -1,6 +1,5 @@
 //! The attempts of a retry: when they begin, and how it ends.
 
-use std::future::Future;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};

@@ -1,7 +1,6 @@
 //! Invariants for any schedule: on real threads, and with faults and cancellations.
 
 use std::collections::BTreeSet;
-use std::future::Future;
 use std::thread;
 use std::time::Duration;
 

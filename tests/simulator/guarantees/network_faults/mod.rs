@@ -1,7 +1,6 @@
 //! Planted faults of clients and servers. Each scenario has to fail under one of 1,000 seeds with its
 //! fault, and under none without it.
 
-use std::future::Future;
 use std::io::{self, ErrorKind};
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard};

@@ -1,7 +1,7 @@
 //! The leases and outcomes of messages that share a batch.
 
 use std::convert::Infallible;
-use std::future::{Future, pending, poll_fn};
+use std::future::{pending, poll_fn};
 use std::io;
 use std::pin::pin;
 use std::sync::Arc;

@@ -1,7 +1,6 @@
 //! A source that ends while its items are still in flight.
 
 use std::convert::Infallible;
-use std::future::IntoFuture;
 use std::ops::Range;
 use std::sync::Mutex;
 

@@ -1,6 +1,5 @@
 //! Counts the calls to a runtime.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::SystemTime;

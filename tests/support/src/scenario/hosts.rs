@@ -1,7 +1,6 @@
 //! The runtimes that tests use: each host builds, drives and shuts down one.
 
 use std::cell::Cell;
-use std::future::Future;
 use std::marker::PhantomData;
 use std::pin::Pin;
 use std::sync::Arc;

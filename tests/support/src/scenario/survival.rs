@@ -1,6 +1,5 @@
 //! Runs a scenario under all schedules, faults and cancellations of the simulator.
 
-use std::future::Future;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;

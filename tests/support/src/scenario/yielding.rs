@@ -1,6 +1,5 @@
 //! Checks that a loop lets other tasks run.
 
-use std::future::Future;
 use std::pin::pin;
 
 use futures_util::future::{Either, select};

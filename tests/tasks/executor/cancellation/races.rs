@@ -1,6 +1,5 @@
 //! Races between threads, and wakers that call the token.
 
-use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Barrier, Mutex};

@@ -1,6 +1,5 @@
 //! Clones, children, and large trees of tokens.
 
-use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::{Pin, pin};
 use std::task::Context;

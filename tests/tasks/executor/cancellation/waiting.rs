@@ -1,6 +1,6 @@
 //! Waiting for a cancellation, on every runtime.
 
-use std::future::{Future, pending, ready};
+use std::future::{pending, ready};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

@@ -1,6 +1,5 @@
 //! A limiter has one timer, which does not depend on any waiting task.
 
-use std::future::Future;
 use std::mem;
 use std::pin::Pin;
 use std::sync::Arc;
