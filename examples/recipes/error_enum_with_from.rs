@@ -3,6 +3,7 @@
 //
 // This enum can't be cloned, so behind a cache, each of its variants arrives inside `Other`.
 
+use std::assert_matches;
 use std::{future::pending, io, time::Duration};
 
 use mtaio::time::timeout;
@@ -31,6 +32,6 @@ async fn slow_read(rt: &Tokio) -> Result<u32, AppError> {
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
-    assert!(matches!(slow_read(&Tokio::current()?).await, Err(AppError::TimedOut)));
+    assert_matches!(slow_read(&Tokio::current()?).await, Err(AppError::TimedOut));
     Ok(())
 }

@@ -12,8 +12,7 @@ use mtaio_tokio::Tokio;
 async fn main() -> anyhow::Result<()> {
     let rt = Tokio::current()?;
     let node = RedisNode::builder("redis://localhost".parse()?).connect(&rt)?;
-    let reports =
-        Once::builder(&node, "reports").ttl(Duration::from_hours(2 * 24)).build(&rt)?;
+    let reports = Once::builder(&node, "reports").ttl(Duration::from_hours(2 * 24)).build(&rt)?;
 
     let Some(claim) = reports.claim("2026-12-24").await? else {
         return Ok(()); // Another instance has it.

@@ -1,6 +1,7 @@
 // A runtime-agnostic client with retries and its own error type. It needs mtaio's `policy` feature,
 // and mtaio-sim for its test.
 
+use std::assert_matches;
 use std::io;
 use std::time::Duration;
 
@@ -64,7 +65,7 @@ fn a_caller_limits_the_time() {
         let weather = Weather::new(&rt).unwrap();
         let ask = async |city| weather.forecast(city, Duration::from_secs(2)).await;
         assert_eq!(ask("oslo").await.unwrap(), "sunny");
-        assert!(matches!(ask("atlantis").await, Err(WeatherError::Request(_))));
-        assert!(matches!(ask("nowhere").await, Err(WeatherError::TimedOut)));
+        assert_matches!(ask("atlantis").await, Err(WeatherError::Request(_)));
+        assert_matches!(ask("nowhere").await, Err(WeatherError::TimedOut));
     });
 }

@@ -19,8 +19,7 @@ use mtaio_redis::RedisNode;
 use mtaio_redis::stream::Consumer;
 
 fn logs(rt: &impl Runtime, node: &RedisNode) -> Result<Consumer, ConfigError> {
-    let backoff =
-        Backoff::exponential(Duration::from_mins(1)).with_max(Duration::from_hours(1));
+    let backoff = Backoff::exponential(Duration::from_mins(1)).with_max(Duration::from_hours(1));
     Consumer::builder(node, "logs", "shipper")
         .backoff(backoff.with_jitter(Jitter::Equal)) // The stage's `retry` covers brief failures.
         .max_retrying(50_000)

@@ -1,6 +1,5 @@
 //! A request's `tracing` span. It is a no-op without the `tracing` feature.
 
-
 #[cfg(feature = "tracing")]
 pub(crate) use tracing::Span;
 

@@ -188,7 +188,7 @@ impl Explore {
     ///     rt.spawn(std::future::pending::<()>()).detach();
     ///     "done"
     /// });
-    /// assert!(matches!(left, Ok("done")));
+    /// std::assert_matches!(left, Ok("done"));
     /// ```
     #[track_caller]
     pub fn run_seed<F: Future>(
@@ -243,7 +243,7 @@ impl Explore {
     ///     });
     ///     (first.await.is_ok(), second.await.is_ok())
     /// });
-    /// assert!(matches!(order, Ok((true, true))));
+    /// std::assert_matches!(order, Ok((true, true)));
     /// # use mtaio_runtime::Runtime;
     /// # Ok::<(), mtaio_sim::ParseReplayError>(())
     /// ```

@@ -70,7 +70,7 @@ impl Sim {
     /// use mtaio_sim::Sim;
     ///
     /// let answer = Sim::run(1, |rt| async move { rt.spawn(async { 42 }).await });
-    /// assert!(matches!(answer, Ok(42)));
+    /// std::assert_matches!(answer, Ok(42));
     /// ```
     #[track_caller]
     pub fn run<F: Future>(seed: u64, f: impl FnOnce(Self) -> F) -> F::Output {

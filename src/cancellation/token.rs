@@ -30,7 +30,7 @@ use crate::sync::{Line, Shrink, Wakes, lock, poll_turn};
 ///     connection.run_until_cancelled(std::future::pending::<()>()).await
 /// });
 /// service.cancel();
-/// assert!(matches!(task.await, Ok(None)));
+/// std::assert_matches!(task.await, Ok(None));
 /// # });
 /// ```
 #[doc(alias = "graceful shutdown")]

@@ -1,4 +1,3 @@
-
 use mtaio_runtime::DynRuntime;
 
 use super::gather::Gather;

@@ -1,4 +1,3 @@
-
 use futures_util::TryFutureExt;
 
 use super::channel::Channel;

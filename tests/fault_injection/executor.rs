@@ -1,5 +1,6 @@
 //! The executor: the limit holds, jobs end with their owner, and no permit is lost.
 
+use std::assert_matches;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -195,7 +196,7 @@ fn a_shutdown_may_be_dropped_and_called_again() {
             }
         }
         assert_eq!((census.now(), executor.stats().live), (0, 0));
-        assert!(matches!(executor.run(async {}).await, Err(RunError::Closed)));
+        assert_matches!(executor.run(async {}).await, Err(RunError::Closed));
     });
 }
 

@@ -1,6 +1,7 @@
 //! A circuit breaker with a retry around it: the number of probes is limited, no probe is lost when a call
 //! is dropped, and the breaker closes when the service is up again.
 
+use std::assert_matches;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -113,7 +114,7 @@ fn a_breaker_closes_when_the_service_recovers() {
                     match answer.await {
                         Ok(answer) => assert_eq!(answer, number),
                         Err(error) => {
-                            assert!(matches!(error.reason, GaveUp::Attempts | GaveUp::Budget));
+                            assert_matches!(error.reason, GaveUp::Attempts | GaveUp::Budget);
                             assert!(error.attempts <= 4);
                             let waited = ms(7) * (error.attempts - 1);
                             assert!(error.elapsed >= waited, "{error}");

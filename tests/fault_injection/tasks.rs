@@ -1,5 +1,6 @@
 //! Tasks: a dropped handle cancels its task, and a detached task keeps running.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -85,7 +86,7 @@ fn an_abort_returns_one_result_under_any_fault() {
         };
         let answer = target.await;
         assert_eq!(census.now(), 0, "the future should be dropped before the task returns");
-        assert!(matches!(answer, Ok(7) | Err(JoinError::Cancelled)), "{answer:?}");
+        assert_matches!(answer, Ok(7) | Err(JoinError::Cancelled));
         done_or_dropped(worker.await);
     });
 }

@@ -1,5 +1,6 @@
 //! Time: no tick is early or lost, a timeout reports the first event correctly, and no timer is leaked.
 
+use std::assert_matches;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use mtaio::time::{
@@ -194,7 +195,7 @@ fn a_deadline_is_inherited_down_to_grandchildren() {
                 };
                 let begun = rt.now();
                 let late = Deadline::after(&rt, ms(8)).run(&rt, family).await;
-                assert!(matches!(late, Ok(Err(_)) | Err(_)), "{late:?}");
+                assert_matches!(late, Ok(Err(_)) | Err(_));
                 assert!(rt.now() >= begun + ms(8) && rt.now() <= begun + ms(8 + 3));
             })
         };

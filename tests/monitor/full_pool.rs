@@ -1,5 +1,6 @@
 //! A monitor whose readings get no thread, because other blocking functions hang.
 
+use std::assert_matches;
 use std::mem;
 use std::sync::{Arc, Mutex, mpsc};
 
@@ -144,7 +145,7 @@ fn a_queued_reading_does_not_keep_a_dropped_monitor_alive() {
 
         drop(monitor);
         rt.sleep(SECOND).await;
-        assert!(matches!(alerts.next().now_or_never(), Some(None)), "the stream should end");
+        assert_matches!(alerts.next().now_or_never(), Some(None), "the stream should end");
     });
 }
 

@@ -1,5 +1,6 @@
 //! `Signal::matching`: which series it selects, and how its rules are shown.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use mtaio::monitor::{
@@ -174,7 +175,7 @@ async fn a_full_history_prefers_matching_series_and_reports_those_that_do_not_fi
     requests.with(["504"]).inc();
     rt.sleep(SECOND).await;
     let problems: Vec<_> = page.problems().iter().map(ToString::to_string).collect();
-    assert!(matches!(&problems[..], [only] if only.contains("ignore 1 of them")), "{problems:?}");
+    assert_matches!(&problems[..], [only] if only.contains("ignore 1 of them"), "{problems:?}");
 
     // Once a series has ended, the other takes its place.
     requests.remove(["503"]);

@@ -1,5 +1,6 @@
 //! The metrics that tell a component that is idle from one that fails or hangs.
 
+use std::assert_matches;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
@@ -187,7 +188,7 @@ fn a_layered_cache_has_the_age_of_its_loads_too() {
 
         rt.sleep(MINUTE).await;
         let age = read(cache.stats(), "mtaio_cache_oldest_load_seconds");
-        assert!(matches!(age[..], [60.0..=61.0]), "{age:?}");
+        assert_matches!(age[..], [60.0..=61.0], "{age:?}");
     });
 }
 

@@ -14,11 +14,7 @@ pub struct DirectoryConfig {
 impl DirectoryConfig {
     /// Creates the default settings.
     pub const fn new() -> Self {
-        Self {
-            ttl: Duration::from_mins(1),
-            stale_on_error: Duration::from_mins(10),
-            max_calls: 8,
-        }
+        Self { ttl: Duration::from_mins(1), stale_on_error: Duration::from_mins(10), max_calls: 8 }
     }
 
     /// Sets the TTL of cached results. Default: 60 s. Each entry expires up to 10 % early, so that

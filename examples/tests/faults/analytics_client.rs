@@ -1,5 +1,6 @@
 #![allow(unreachable_pub, reason = "the example is a library")]
 
+use std::assert_matches;
 use std::cell::Cell;
 use std::ops::Range;
 
@@ -71,7 +72,7 @@ fn an_invalid_event_costs_no_other() {
         track(&client, 1..6);
 
         let error = client.shutdown(SECOND).await.unwrap_err();
-        assert!(matches!(&error, Error::Unsent(text) if text.contains("422")), "{error}");
+        assert_matches!(&error, Error::Unsent(text) if text.contains("422"));
         assert_stored(1..6);
         assert_eq!((client.lost_events(), SESSIONS.succeeded().len()), (1, 1));
     });
@@ -83,14 +84,14 @@ fn a_full_client_drops_new_events_and_keeps_the_others() {
         let client = Client::new(&rt, 1_000).unwrap();
         EVENTS.start_incident(Fault::Fail);
         track(&client, 0..10_000);
-        assert!(matches!(client.track(10_000, "click"), Err(Error::Full)));
+        assert_matches!(client.track(10_000, "click"), Err(Error::Full));
 
         // The shutdown begins during a long backoff.
         sleep(5 * MINUTE).await;
         EVENTS.recover();
         client.shutdown(SECOND / 10).await.unwrap();
         assert_stored(0..10_000);
-        assert!(matches!(client.track(10_001, "click"), Err(Error::Closed)));
+        assert_matches!(client.track(10_001, "click"), Err(Error::Closed));
         assert_eq!(client.lost_events(), 2);
     });
 }
@@ -190,6 +191,6 @@ fn the_settings_are_kept_during_an_outage_and_refreshed_afterwards() {
 fn a_batch_size_of_zero_is_an_error() {
     simulate(async |rt| {
         let error = Client::new(&rt, 0).unwrap_err();
-        assert!(matches!(&error, Error::Settings(text) if text.contains("max_size")), "{error}");
+        assert_matches!(&error, Error::Settings(text) if text.contains("max_size"));
     });
 }

@@ -2,6 +2,7 @@
 
 #![allow(unreachable_pub, reason = "the example is a library")]
 
+use std::assert_matches;
 use std::sync::LazyLock;
 use std::thread;
 
@@ -46,7 +47,7 @@ fn threads_without_a_runtime_share_a_blocking_client() {
 fn a_blocking_shutdown_returns_although_the_request_hangs() {
     let client = BlockingClient::new(7).unwrap();
     client.track(1, "hangs").unwrap();
-    assert!(matches!(client.shutdown(Duration::from_millis(20)), Err(Error::Unsent(_))));
+    assert_matches!(client.shutdown(Duration::from_millis(20)), Err(Error::Unsent(_)));
 }
 
 #[test]

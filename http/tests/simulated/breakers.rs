@@ -1,5 +1,7 @@
 //! The circuit breakers of a client, in the simulator: which requests share one, and what they count.
 
+use std::assert_matches;
+
 use crate::common::Reply::{Breaks, Hangs};
 use crate::common::{Reply, Server, get, ms, request, seconds, survives, with};
 use http::Method;
@@ -54,7 +56,7 @@ fn each_authority_has_a_circuit_breaker() {
         }
         // The same host, in other letters and with a password.
         let error = ask("http://me:secret@Down.Test:80/x", 200.into()).await.unwrap_err();
-        assert!(matches!(error.policy(), PolicyError::Open(_)), "{error}");
+        assert_matches!(error.policy(), PolicyError::Open(_), "{error}");
         assert!(error.retry_after().is_some() && error.inner().is_none());
         ask("http://down.test:81/", 200.into()).await.unwrap();
         ask("http://up.test:80/", 200.into()).await.unwrap();
@@ -80,7 +82,7 @@ fn the_key_of_the_breakers_can_be_chosen() {
         }
         let client = layer.layer(Server::new(&rt, &[]));
         let error = client.send(request(Method::GET, "http://hooks.test/ada")).await.unwrap_err();
-        assert!(matches!(error.policy(), PolicyError::Open(_)), "{error}");
+        assert_matches!(error.policy(), PolicyError::Open(_), "{error}");
         client.send(request(Method::GET, "http://hooks.test/bob")).await.unwrap();
         let text = registry.render();
         for (key, state) in [("/ada", "open"), ("/bob", "closed")] {

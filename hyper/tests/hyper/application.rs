@@ -1,5 +1,6 @@
 //! One axum application that uses Redis and calls a second service, on all three runtimes.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use axum::Router;
@@ -115,7 +116,7 @@ async fn the_application_runs(rt: impl Network) -> anyhow::Result<()> {
     for (id, protocol) in PROTOCOLS.into_iter().enumerate() {
         order_within(&rt, &client, secs(300), &url, protocol, id).await?;
     }
-    assert!(matches!(redis.call(&[b"DBSIZE"]), Reply::Integer(3..)));
+    assert_matches!(redis.call(&[b"DBSIZE"]), Reply::Integer(3..));
     Ok(())
 }
 on_tokio_and_smol!(the_application_runs);

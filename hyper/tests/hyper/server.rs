@@ -1,5 +1,6 @@
 //! Requests and responses.
 
+use std::assert_matches;
 use std::convert::Infallible;
 use std::io;
 use std::time::Duration;
@@ -191,9 +192,7 @@ fn invalid_settings_and_a_taken_port_are_reported() {
         assert!(with_causes(&error).starts_with("failed to listen on 0.0.0.0:80: "));
         assert_eq!(error.to_string(), "failed to listen on 0.0.0.0:80");
         assert_eq!(format!("{error:#}"), with_causes(&error));
-        assert!(
-            matches!(error, BindError::Io { source, .. } if source.kind() == io::ErrorKind::AddrInUse)
-        );
+        assert_matches!(error, BindError::Io { source, .. } if source.kind() == io::ErrorKind::AddrInUse);
         Ok(())
     });
 }

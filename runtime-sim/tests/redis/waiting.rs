@@ -1,5 +1,6 @@
 //! `XREADGROUP` with `BLOCK`, and `SCAN` with a cursor.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -88,10 +89,7 @@ fn an_entry_is_not_lost_with_a_client_that_left() {
         rt.sleep(Duration::from_millis(1)).await;
         add(&redis, "kept");
         let pending = redis.call(&[b"XPENDING", b"s", b"g"]);
-        assert!(
-            matches!(&pending, Reply::Array(all) if all[0] == Reply::Integer(0)),
-            "{pending:?}"
-        );
+        assert_matches!(&pending, Reply::Array(all) if all[0] == Reply::Integer(0));
     });
 }
 

@@ -133,7 +133,7 @@ impl<In, Out, E> BatcherBuilder<In, Out, E> {
     /// let hang = async |_: Vec<u32>| std::future::pending::<Vec<Result<(), String>>>().await;
     /// let batcher = Batcher::builder_in_order(&rt, hang).timeout(Duration::from_secs(2)).build()?;
     ///
-    /// assert!(matches!(batcher.call(1).await, Err(BatcherError::Elapsed(_))));
+    /// std::assert_matches!(batcher.call(1).await, Err(BatcherError::Elapsed(_)));
     /// assert_eq!(batcher.stats().timed_out, 1);
     /// # Ok::<(), mtaio::ConfigError>(())
     /// # }).unwrap();

@@ -85,7 +85,7 @@ where
     /// // One bad input doesn't fail the rest of its batch.
     /// let (good, bad) = futures::join!(emails.call("ada@example.com"), emails.call("bob"));
     /// assert_eq!(good, Ok(()));
-    /// assert!(matches!(bad, Err(BatcherError::Failed(_))));
+    /// std::assert_matches!(bad, Err(BatcherError::Failed(_)));
     /// assert_eq!(emails.stats().batches, 1);
     /// # anyhow::Ok(())
     /// # }).unwrap();

@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::thread;
 
 use super::*;
@@ -10,7 +11,7 @@ fn a_replacing_invalidation_stays_unsettled() {
     invalidator.key(*b"bob");
     told.mailbox.settle(end);
     let (left, _) = told.mailbox.unsettled();
-    assert!(matches!(left[..], [Arrival { invalidation: Invalidation::All, .. }]));
+    assert_matches!(left[..], [Arrival { invalidation: Invalidation::All, .. }]);
 }
 
 #[test]

@@ -3,7 +3,6 @@
 //! These methods take precedence over those of [`LimiterExt`], which accept any output and so can't
 //! recognize an error.
 
-
 use self::sealed::Fallible;
 use super::adaptive_concurrency::AdaptiveConcurrency;
 use crate::callback::Callback;

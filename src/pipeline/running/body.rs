@@ -1,6 +1,5 @@
 //! The function that a run calls with each result.
 
-
 /// The body of a run.
 ///
 /// This replaces `AsyncFnMut`, because the compiler can't prove that the future of that trait is

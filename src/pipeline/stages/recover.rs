@@ -1,6 +1,5 @@
 //! How a stage invokes its error handling, including a dead-letter sink that can fail.
 
-
 use super::on_error::{Fail, Letter, Skip, Tolerate};
 use crate::callback::Callback;
 use crate::contain::Contained;

@@ -20,6 +20,7 @@ mod passwords;
 mod permissions;
 mod streams;
 
+use std::assert_matches;
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::sync::{Arc, Mutex};
@@ -88,23 +89,21 @@ fn one_server() {
                 .insert(b"key", &[1; 4_000_000], None)
                 .await
                 .expect_err("the size limit should apply");
-            assert!(matches!(error, NodeError::TooLarge { limit: 4_000_000, .. }), "{error}");
+            assert_matches!(error, NodeError::TooLarge { limit: 4_000_000, .. });
             server.say("CONFIG SET proto-max-bulk-len 2mb");
             let error = node
                 .insert(b"key", &[1; 3_000_000], None)
                 .await
                 .expect_err("the size limit should apply");
-            assert!(matches!(error, NodeError::TooLarge { limit: 2_097_152, .. }), "{error}");
+            assert_matches!(error, NodeError::TooLarge { limit: 2_097_152, .. });
 
             server.say("LPUSH list 1");
             let error =
                 node.get(b"list").await.expect_err("a key of another type should be an error");
-            assert!(
-                matches!(&error, NodeError::Refused { reason } if reason.starts_with("WRONGTYPE"))
-            );
+            assert_matches!(&error, NodeError::Refused { reason } if reason.starts_with("WRONGTYPE"));
             server.say("CONFIG SET maxmemory 1");
             let error = node.insert(b"key", b"1", None).await.unwrap_err();
-            assert!(matches!(error, NodeError::Full { .. }), "{error}");
+            assert_matches!(error, NodeError::Full { .. });
 
             server.kill();
             let error = node.get(b"key").await.unwrap_err();

@@ -1,5 +1,6 @@
 //! A scenario for shared limits that every client has to pass.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use futures_util::{StreamExt, stream};
@@ -52,7 +53,7 @@ pub async fn limits_are_shared<R: Runtime, N: ScriptNode + Clone>(rt: &R, one: &
     let third = theirs.acquire().await.expect("should be admitted");
     let error =
         theirs.clone().without_waiting().acquire().await.expect_err("the limit should be reached");
-    assert!(matches!(error, AcquireError::Limited { .. }), "{error}");
+    assert_matches!(error, AcquireError::Limited { .. });
     drop(two);
     drop((theirs.acquire_many(2).await.expect("should be admitted"), third));
 }

@@ -1,5 +1,6 @@
 //! What a publisher does with a full stream. The streams must not exist on the server yet.
 
+use std::assert_matches;
 use std::ops::Range;
 
 use mtaio::Retryable;
@@ -28,7 +29,7 @@ impl<R: Runtime, N: StreamNode + Clone> Stream<'_, R, N> {
             match publisher.publish([("number", number.to_string())]).await {
                 Ok(_) => accepted.push(number),
                 Err(error) => {
-                    assert!(matches!(error, NodeError::Full { .. }), "{error}");
+                    assert_matches!(error, NodeError::Full { .. });
                     assert!(error.is_retryable());
                     rejection = error.to_string();
                 }

@@ -1,5 +1,6 @@
 //! Calls to a healthy server.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use mtaio::RuntimeExt;
@@ -32,7 +33,7 @@ async fn everything_works(on: On) {
 
     server.say("LPUSH list 1");
     let refused = node.get(b"list").await.expect_err("a key of another type should be an error");
-    assert!(matches!(&refused, NodeError::Refused { reason } if reason.starts_with("WRONGTYPE")));
+    assert_matches!(&refused, NodeError::Refused { reason } if reason.starts_with("WRONGTYPE"));
     assert_eq!(node.get(b"plain").await.expect("the next call should succeed"), None);
     assert_eq!(node.stats().connections, 1);
 }
@@ -112,7 +113,7 @@ async fn databases_and_users(on: On) {
     assert_eq!(server.say_all(&["SELECT 3", "GET app:1"])[1], "1");
     assert_eq!(server.say("EXISTS app:1"), ":0");
     let refused = node.get(b"other").await.expect_err("permission should be denied");
-    assert!(matches!(&refused, NodeError::Refused { reason } if reason.starts_with("NOPERM")));
+    assert_matches!(&refused, NodeError::Refused { reason } if reason.starts_with("NOPERM"));
     assert!(node.get(b"app:1").await.expect("the next call should succeed").is_some());
 
     // A password without a user belongs to the default user.
@@ -134,7 +135,7 @@ async fn sizes(on: On) {
     small.insert(b"key", &[1; 997], None).await.expect("a value at the limit should fit");
     let refused =
         small.insert(b"key", &[1; 998], None).await.expect_err("the size limit should apply");
-    assert!(matches!(refused, NodeError::TooLarge { size: 1_001, limit: 1_000 }), "{refused}");
+    assert_matches!(refused, NodeError::TooLarge { size: 1_001, limit: 1_000 });
     assert_eq!(
         small.get(b"key").await.expect("`get` should succeed").map(|value| value.len()),
         Some(997)
@@ -143,10 +144,10 @@ async fn sizes(on: On) {
     // A value written by another client.
     large.insert(b"key", &[1; 50_000], None).await.expect("`insert` should succeed");
     let refused = small.get(b"key").await.expect_err("the size limit should apply");
-    assert!(matches!(refused, NodeError::TooLarge { size: 50_000, limit: 1_000 }), "{refused}");
+    assert_matches!(refused, NodeError::TooLarge { size: 50_000, limit: 1_000 });
     let refused =
         small.get_many(&[b"other", b"key"]).await.expect_err("the size limit should apply");
-    assert!(matches!(refused, NodeError::TooLarge { .. }), "{refused}");
+    assert_matches!(refused, NodeError::TooLarge { .. });
     let (one, other) = ([b'1'; 700], [b'2'; 700]);
     small.insert(&one, b"1", None).await.expect("`insert` should succeed");
     let values = small.get_many(&[&one, &other, &one]).await.expect("`get_many` should succeed");

@@ -1,5 +1,6 @@
 //! Compare and set with `insert_if`.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use mtaio::cache::{CacheNode, NodeError};
@@ -28,7 +29,7 @@ async fn other_types_are_kept(on: On) {
         .insert_if(b"list", Some(b"1"), b"2", None)
         .await
         .expect_err("a key of another type should be an error");
-    assert!(matches!(&refused, NodeError::Refused { reason } if reason.starts_with("WRONGTYPE")));
+    assert_matches!(&refused, NodeError::Refused { reason } if reason.starts_with("WRONGTYPE"));
     assert!(!node.insert_if(b"list", None, b"2", None).await.expect("`insert_if` should succeed"));
     assert_eq!(server.say("LLEN list"), ":1", "the list should be unchanged");
     assert_eq!(node.stats().connections, 1);
@@ -83,7 +84,7 @@ async fn sizes(on: On) {
         [(None, &does_not[..]), (Some(&fits[..]), &does_not[..]), (Some(&does_not[..]), &fits[..])]
     {
         let refused = put(expected, value).await.expect_err("the size limit should apply");
-        assert!(matches!(refused, NodeError::TooLarge { size: 1_001, limit: 1_000 }), "{refused}");
+        assert_matches!(refused, NodeError::TooLarge { size: 1_001, limit: 1_000 });
     }
     assert!(put(None, &fits).await.expect("a value at the limit should fit"));
     assert!(put(Some(&fits), &fits).await.expect("a value at the limit should fit"));
@@ -111,7 +112,7 @@ async fn clients_without_permission_for_scripts(on: On) {
             .await
             .expect_err("permission should be denied");
         println!("{error}");
-        assert!(matches!(&error, NodeError::Refused { .. }), "{error}");
+        assert_matches!(&error, NodeError::Refused { .. });
         assert_eq!(node.stats().connections, 1);
     }
     let error = plain

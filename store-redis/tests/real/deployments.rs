@@ -1,6 +1,7 @@
 //! Realistic deployments: without RESP3, with restricted permissions, with TLS, behind Sentinel, in
 //! cluster mode, and on a Unix socket.
 
+use std::assert_matches;
 use std::net::TcpListener;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -210,7 +211,7 @@ fn one_of_several_shards() {
             for prefix in [&b"ba"[..], b""] {
                 let error = node.clear(prefix).await.unwrap_err();
                 let text = error.to_string();
-                assert!(matches!(error, NodeError::Refused { .. }), "{text}");
+                assert_matches!(error, NodeError::Refused { .. }, "{text}");
                 assert!(
                     text.contains("one of 2 shards") && text.contains("mtaio-redis-rs"),
                     "{text}"

@@ -1,5 +1,6 @@
 //! Failures of real servers.
 
+use std::assert_matches;
 use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::thread;
@@ -94,7 +95,7 @@ async fn wrong_passwords(on: On) {
     }
     let wrong = node(server.endpoint().with_login("default", "right").with_database(99));
     let error = wrong.ping().await.expect_err("an unknown database should be an error");
-    assert!(matches!(&error, NodeError::Refused { reason } if reason.contains("out of range")));
+    assert_matches!(&error, NodeError::Refused { reason } if reason.contains("out of range"));
 
     let right = node(server.endpoint().with_login("default", "right"));
     right.ping().await.expect("`ping` should succeed");
@@ -179,7 +180,7 @@ async fn too_many_clients(on: On) {
     // The server may not have noticed yet that other clients have disconnected.
     on.until_reachable(&first).await;
     let error = second.ping().await.expect_err("a second client should be rejected");
-    assert!(matches!(error, NodeError::Unavailable { .. }), "{error}");
+    assert_matches!(error, NodeError::Unavailable { .. });
     drop(first);
     on.until_reachable(&second).await;
 }

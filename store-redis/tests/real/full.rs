@@ -1,5 +1,6 @@
 //! A full server with `noeviction` still renews, releases, finishes and reads.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use mtaio::cache::{CacheNode, NodeError};
@@ -32,7 +33,7 @@ async fn leases_and_claims_continue(on: On) {
     assert!(once.claim("monday").await.expect("a full server should allow this").is_none());
     claim.release().await.expect("a full server should allow this");
     let error = once.claim("tuesday").await.expect_err("a full server should reject a new key");
-    assert!(matches!(error, LeaseError::Server(NodeError::Full { .. })), "{error}");
+    assert_matches!(error, LeaseError::Server(NodeError::Full { .. }));
 
     let entry = server.say("GET mtaio:lease:work");
     let renewal =
@@ -78,5 +79,5 @@ async fn records_are_read_and_completed(on: On) {
         node.get(b"a").await.expect("`get` should succeed").as_deref(),
         Some(&b"the response"[..])
     );
-    assert!(matches!(put("b", None, "running").await, Err(NodeError::Full { .. })));
+    assert_matches!(put("b", None, "running").await, Err(NodeError::Full { .. }));
 }

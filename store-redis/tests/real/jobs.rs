@@ -6,6 +6,7 @@ mod costs;
 #[allow(clippy::unwrap_used, reason = "a test may fail")]
 mod outages;
 
+use std::assert_matches;
 use std::time::Duration;
 
 use mtaio::time::Backoff;
@@ -116,7 +117,7 @@ async fn a_full_server_rejects_only_new_jobs(on: On) {
     }
     server.say("CONFIG SET maxmemory 1");
     server.say("SCRIPT FLUSH");
-    assert!(matches!(push(&queue, 3).await, Err(StoreError::NoSpace { .. })));
+    assert_matches!(push(&queue, 3).await, Err(StoreError::NoSpace { .. }));
     assert!(!push(&queue, 0).await.expect("a full server should allow this"));
     let stop = CancellationToken::new();
     let run = queue.run(3, async |job: Job<String>| {

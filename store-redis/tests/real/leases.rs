@@ -1,5 +1,6 @@
 //! Leases and claims on a real server.
 
+use std::assert_matches;
 use std::time::{Duration, UNIX_EPOCH};
 
 use mtaio::RuntimeExt;
@@ -62,7 +63,7 @@ async fn a_lease_is_lost_when_the_server_hangs(on: On) {
     };
     let ended = lease.run(work).await;
     server.resume();
-    assert!(matches!(ended, Err(LeaseError::Lost)), "{ended:?}");
+    assert_matches!(ended, Err(LeaseError::Lost));
     lease.run(async |_fence| ()).await.expect("the next call should succeed");
 }
 
@@ -73,7 +74,7 @@ async fn a_restart_without_data_ends_a_lease(on: On) {
     let held = one.acquire().await.expect("should be available");
     server.restart();
     let ended = held.run(on.rt.sleep(PATIENCE)).await;
-    assert!(matches!(ended, Err(LeaseError::Lost)), "{ended:?}");
+    assert_matches!(ended, Err(LeaseError::Lost));
     let next = other.acquire().await.expect("should be available");
     assert!(next.fence() > held.fence());
 }

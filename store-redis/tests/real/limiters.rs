@@ -1,5 +1,6 @@
 //! Limits that several instances share on a real server.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use mtaio::limit::{AcquireError, Metered, Rate};
@@ -50,7 +51,7 @@ async fn keys_expire_and_scripts_are_cached(on: On) {
     server.say("SET mtaio:rate:calls text");
     let other = limiter();
     let error = other.acquire().await.expect_err("a key with foreign data should be an error");
-    assert!(matches!(error, AcquireError::Unavailable { .. }), "{error}");
+    assert_matches!(error, AcquireError::Unavailable { .. });
     let cause = other.last_error().expect("expected an error").to_string();
     assert!(cause.contains("the key holds no rate limit"), "{cause}");
     assert_eq!(server.say("GET mtaio:rate:calls"), "text");
@@ -78,7 +79,7 @@ async fn costs_and_pauses_are_stored_in_the_first_format(on: On) {
     ours.pause_until(on.rt.now() + Duration::from_hours(1));
     stored(9.0, true).await;
     let error = theirs.acquire().await.expect_err("the limiter should be paused");
-    assert!(matches!(error, AcquireError::Limited { .. }), "{error}");
+    assert_matches!(error, AcquireError::Limited { .. });
     let calls = theirs.stats().calls;
     cheap.expect("should be admitted").settle(0);
     on.until("the refund isn't sent", async || theirs.stats().calls > calls).await;
@@ -130,7 +131,7 @@ async fn leases_are_renewed_and_released(on: On) {
         .await;
     let error =
         other.clone().without_waiting().acquire().await.expect_err("the limit should be reached");
-    assert!(matches!(error, AcquireError::Limited { .. }), "{error}");
+    assert_matches!(error, AcquireError::Limited { .. });
     drop(two);
     let two = other.acquire_many(2).await.expect("should be admitted");
     drop((two, third));
@@ -160,7 +161,7 @@ async fn a_restart_fills_the_bucket(on: On) {
     server.kill();
     on.rt.sleep(ms(1_100)).await;
     let error = limiter.acquire().await.expect_err("should fail during the outage");
-    assert!(matches!(error, AcquireError::Unavailable { .. }), "{error}");
+    assert_matches!(error, AcquireError::Unavailable { .. });
     server.restart();
     on.until("the limit is not back", async || limiter.acquire_many(5).await.is_ok()).await;
     limiter.acquire().await.expect_err("the limit should be reached");

@@ -1,5 +1,7 @@
 //! Values near the server's size limits, and replies that are too large in total.
 
+use std::assert_matches;
+
 use mtaio::RuntimeExt;
 use mtaio::cache::{CacheNode, NodeError};
 use mtaio_test::redis::Server;
@@ -37,12 +39,9 @@ async fn an_oversized_value_does_not_close_the_connection(on: On) {
                 .insert(b"key", &vec![1; size], None)
                 .await
                 .expect_err("the size limit should apply");
-            assert!(
-                matches!(refused, NodeError::TooLarge { size: s, limit: l } if (s, l) == (size, limit)),
-                "{refused}",
-            );
+            assert_matches!(refused, NodeError::TooLarge { size: s, limit: l } if (s, l) == (size, limit));
             let change = node.insert_if(b"key", Some(b"1"), &vec![1; size], None).await;
-            assert!(matches!(change, Err(NodeError::TooLarge { .. })));
+            assert_matches!(change, Err(NodeError::TooLarge { .. }));
         }
         node.insert(b"key", &vec![1; limit], None).await.expect("a value at the limit should fit");
         assert_eq!(
@@ -68,7 +67,7 @@ async fn a_new_connection_may_have_another_limit(on: On) {
         .insert(b"key", &vec![1; 3 * MIB], None)
         .await
         .expect_err("the size limit should apply");
-    assert!(matches!(refused, NodeError::TooLarge { limit, .. } if limit == 2 * MIB), "{refused}");
+    assert_matches!(refused, NodeError::TooLarge { limit, .. } if limit == 2 * MIB);
 }
 
 async fn large_values_are_stored_without_permission_to_read_the_limit(on: On) {

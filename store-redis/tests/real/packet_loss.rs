@@ -2,6 +2,7 @@
 //!
 //! The nodes have the default timeouts, since how fast they recover is the point.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use mtaio::cache::CacheNode;
@@ -234,7 +235,7 @@ fn a_partition_has_two_leaders_and_only_a_new_token_is_the_greatest() {
         let on_new = deployment.node();
         let survivor = lease(&on_new).acquire().await.unwrap();
         let both = first.run(survivor.run(on.rt.sleep(2 * TTL))).await;
-        assert!(matches!(both, Ok(Ok(()))), "both should keep the lease for longer than its TTL");
+        assert_matches!(both, Ok(Ok(())), "both should keep the lease for longer than its TTL");
         for node in [&on_old, &on_new] {
             let once = Once::builder(node, "reports").build(&on.rt).unwrap();
             assert!(once.claim("monday").await.unwrap().is_some(), "each side should get a claim");
@@ -245,7 +246,7 @@ fn a_partition_has_two_leaders_and_only_a_new_token_is_the_greatest() {
         let doomed = lease(&on_old).acquire().await.unwrap();
         heal();
         let lost = survivor.run(doomed.run(on.rt.sleep(60 * SECOND))).await;
-        assert!(matches!(lost, Ok(Err(_))), "only the old primary's lease should end: {lost:?}");
+        assert_matches!(lost, Ok(Err(_)), "only the old primary's lease should end: {lost:?}");
         assert!(survivor.fence() < doomed.fence());
 
         survivor.release().await;

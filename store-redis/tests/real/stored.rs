@@ -1,6 +1,7 @@
 //! Limits, leases and claims in the exact form in which earlier releases stored them.
 //! `docs/internals/formats.md` describes them.
 
+use std::assert_matches;
 use std::time::{Duration, UNIX_EPOCH};
 
 use mtaio::Retryable;
@@ -46,14 +47,14 @@ async fn stored_tokens_and_permits_count(on: On) {
     let tokens = builder.build(&on.rt).expect("valid settings").without_waiting();
     tokens.acquire_many(7).await.expect("should be admitted");
     let error = tokens.acquire().await.expect_err("the limit should be reached");
-    assert!(matches!(error, AcquireError::Limited { .. }), "{error}");
+    assert_matches!(error, AcquireError::Limited { .. });
 
     let builder = SharedConcurrencyLimiter::builder(&node, "calls", 10).ttl(10 * PATIENCE);
     let permits =
         builder.timeout(PATIENCE).build(&on.rt).expect("valid settings").without_waiting();
     let _held = permits.acquire_many(3).await.expect("should be admitted");
     let error = permits.acquire().await.expect_err("the limit should be reached");
-    assert!(matches!(error, AcquireError::Limited { .. }), "{error}");
+    assert_matches!(error, AcquireError::Limited { .. });
 }
 
 /// The lines are those of commit 11c11361, with the time set to the year 2100. The first query
@@ -83,7 +84,7 @@ async fn stored_lower_settings_apply(on: On) {
     let _held = permits.acquire_many(3).await.expect("should be admitted");
     set(&node, "mtaio:permits:|settings|calls", PERMITS.to_owned()).await;
     let error = permits.acquire().await.expect_err("the stored limit should be reached");
-    assert!(matches!(error, AcquireError::Limited { .. }), "{error}");
+    assert_matches!(error, AcquireError::Limited { .. });
 }
 
 async fn stored_debts_pauses_and_suspensions_apply(on: On) {

@@ -1,5 +1,7 @@
 //! Consumer groups on a real server.
 
+use std::assert_matches;
+
 use futures_util::future::join;
 use mtaio::pipeline::{Failure, Outcome, Source, pipeline};
 use mtaio::queue::Overflow;
@@ -237,5 +239,5 @@ async fn a_key_of_another_type_ends_the_run(on: On) {
     let text = mtaio::with_causes(&error.into_std());
     assert!(text.contains("WRONGTYPE"), "{text}");
     let error = orders.take().await.expect_err("a key of another type should be an error");
-    assert!(matches!(error, StreamError::Server(_)), "{error}");
+    assert_matches!(error, StreamError::Server(_));
 }

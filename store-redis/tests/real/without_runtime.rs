@@ -1,6 +1,7 @@
 //! Calls fail immediately without a usable runtime, such as on a node in a `static` after the runtime has
 //! shut down. In a loop, they still yield to other tasks.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use mtaio::Retryable;
@@ -42,7 +43,7 @@ async fn fails_at_once<R: Runtime>(rt: R, node: &RedisNode) {
         let called = timeout(&rt, PATIENCE, node.get(b"ada")).await;
         let error =
             called.expect("the call should return immediately").expect_err("the call should fail");
-        assert!(matches!(error, NodeError::Unavailable { .. }), "{error}");
+        assert_matches!(error, NodeError::Unavailable { .. });
     }
 }
 

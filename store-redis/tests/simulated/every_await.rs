@@ -1,6 +1,5 @@
 //! Calls that are dropped at every await: no other call gets their replies.
 
-
 use mtaio::RuntimeExt;
 use mtaio::cache::CacheNode;
 use mtaio_redis::RedisNode;

@@ -1,5 +1,6 @@
 //! An `IdempotencyLayer` warns if its server may evict its keys.
 
+use std::assert_matches;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -82,6 +83,6 @@ fn each_change_to_an_evicting_policy_is_logged_once() {
 fn a_hidden_policy_is_logged_once() {
     for denial in [DENIED, NO_EVALSHA] {
         let warnings = warnings(&[denial, denial]);
-        assert!(matches!(&warnings[..], [text] if text.contains("allow `INFO`")), "{warnings:?}");
+        assert_matches!(&warnings[..], [text] if text.contains("allow `INFO`"), "{warnings:?}");
     }
 }

@@ -1,5 +1,6 @@
 //! Connections to the wrong server are replaced without affecting other calls.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -347,7 +348,7 @@ fn a_wrong_answer_to_a_call_that_waited_is_noticed() {
         }
         assert_eq!(refused, 1, "only one call should be rejected");
         let error = waits.await.unwrap().unwrap_err();
-        assert!(matches!(error, NodeError::Protocol { .. }), "{error}");
+        assert_matches!(error, NodeError::Protocol { .. });
         peer.lock().answers_all = None;
         assert_eq!(node.get(b"ada").await.expect("the next call should succeed"), None);
         assert_eq!(peer.connections(), 3, "the second connection should be replaced");

@@ -1,5 +1,6 @@
 //! Failures of a scripted server, in virtual time.
 
+use std::assert_matches;
 use std::future::poll_fn;
 use std::io;
 use std::sync::Arc;
@@ -65,7 +66,7 @@ fn a_server_that_is_stuck() {
         peer.set_mood(Mood::Stuck);
         let began = rt.now();
         let slow = connection_error(node.ping().await.unwrap_err());
-        assert!(matches!(slow, ConnectionError::Slow { limit, .. } if limit == ms(100)), "{slow}");
+        assert_matches!(slow, ConnectionError::Slow { limit, .. } if limit == ms(100));
         assert_eq!(rt.now() - began, ms(100));
         peer.set_mood(Mood::Well);
         node.ping().await.expect("the next call should succeed");
@@ -170,10 +171,7 @@ fn a_server_with_another_protocol() {
         for _ in 0..2 {
             peer.set_mood(Mood::Senseless);
             let error = node.ping().await.unwrap_err();
-            assert!(
-                matches!(&error, NodeError::Protocol { reason } if reason.contains("begins with \"H")),
-                "{error}",
-            );
+            assert_matches!(&error, NodeError::Protocol { reason } if reason.contains("begins with \"H"));
             peer.set_mood(Mood::Well);
             node.ping().await.expect("the next call should succeed");
         }
@@ -240,7 +238,7 @@ fn a_wrong_reply_closes_the_connection() {
             rt.sleep(ms(10)).await;
             peer.say(said);
             let error = get.await.unwrap().unwrap_err();
-            assert!(matches!(error, NodeError::Protocol { .. }), "{error}");
+            assert_matches!(error, NodeError::Protocol { .. });
             peer.set_mood(Mood::Well);
             assert_eq!(node.get(b"ada").await.expect("the next call should succeed"), None);
             assert_eq!(peer.connections(), 2);
@@ -284,7 +282,7 @@ fn a_late_wrong_reply_does_not_close_the_next_connection() {
         peer.cut(true);
         rt.sleep(ms(100)).await;
         node.ping().await.expect("the node should reconnect");
-        assert!(matches!(get.await, Err(NodeError::Protocol { .. })));
+        assert_matches!(get.await, Err(NodeError::Protocol { .. }));
         node.ping().await.unwrap();
         assert_eq!(peer.connections(), 2);
     });
@@ -305,7 +303,7 @@ fn errors_never_contain_the_password() {
             peer.lock().password = Some("other");
             let old = node(&peer);
             let error = old.ping().await.expect_err("authentication should fail");
-            assert!(matches!(error, NodeError::Refused { .. }), "{error}");
+            assert_matches!(error, NodeError::Refused { .. });
             assert!(error.to_string().contains("WRONGPASS"), "{error}");
             assert!(!error.to_string().contains("secret") && !error.is_retryable(), "{error}");
             peer.lock().password = Some("secret");
@@ -315,7 +313,7 @@ fn errors_never_contain_the_password() {
             let peer = Peer::new(&rt);
             peer.set_mood(Mood::Echo);
             let error = node(&peer).ping().await.unwrap_err();
-            assert!(matches!(error, NodeError::Protocol { .. }), "{error}");
+            assert_matches!(error, NodeError::Protocol { .. });
             assert!(error.to_string().ends_with("Hello was answered with an array"), "{error}");
         }
     });
@@ -342,7 +340,7 @@ fn a_node_of_small_values() {
         assert_eq!(node.get(&key).await.unwrap(), None);
         peer.insert(&key, b"large");
         let error = node.get(&key).await.expect_err("the size limit should apply");
-        assert!(matches!(error, NodeError::TooLarge { size: 5, limit: 4 }), "{error}");
+        assert_matches!(error, NodeError::TooLarge { size: 5, limit: 4 });
 
         // Reconnecting makes the server close the abandoned connection.
         peer.set_mood(Mood::Stuck);

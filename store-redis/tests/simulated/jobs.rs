@@ -14,6 +14,7 @@ mod stored;
 mod substitute;
 mod wakeups;
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, UNIX_EPOCH};
@@ -296,7 +297,7 @@ fn pushes_to_a_server_that_does_not_answer_end_together() {
         let (pushed, (late, after)) = join(pushes, late).await;
         assert!(pushed.iter().all(|pushed| matches!(pushed, Err(PushError::Store { .. }))));
         assert!(sim.now() - began < ms(700), "{:?}", sim.now() - began);
-        assert!(matches!(late, Err(PushError::Store { .. })), "{late:?}");
+        assert_matches!(late, Err(PushError::Store { .. }));
         assert!(after < ms(60), "{after:?}");
     });
 }
@@ -437,16 +438,16 @@ fn errors_say_what_to_do() {
             }
         };
         let error = refusal("OOM command not allowed when used memory > 'maxmemory'.").await;
-        assert!(matches!(error, StoreError::NoSpace { .. }), "{error}");
+        assert_matches!(error, StoreError::NoSpace { .. });
         let error = refusal("READONLY You can't write against a read only replica.").await;
-        assert!(matches!(error, StoreError::Unavailable { .. }), "{error}");
+        assert_matches!(error, StoreError::Unavailable { .. });
         let error =
             refusal("NOPERM this user has no permissions to run the 'evalsha' command").await;
-        assert!(matches!(&error, StoreError::Refused { reason } if reason.starts_with("NOPERM")));
+        assert_matches!(&error, StoreError::Refused { reason } if reason.starts_with("NOPERM"));
         // The queue's slot moves to another server in the cluster.
         let error =
             refusal("ERR Script attempted to access a non local key in a cluster node").await;
-        assert!(matches!(error, StoreError::Unavailable { .. }), "{error}");
+        assert_matches!(error, StoreError::Unavailable { .. });
         let error = refusal("EVICTS allkeys-lru").await;
         assert!(error.to_string().contains("`maxmemory-policy` to `noeviction`"), "{error}");
     });

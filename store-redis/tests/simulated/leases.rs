@@ -1,5 +1,6 @@
 //! Leases and claims of several instances, with partitions, frozen holders, crashes and failovers.
 
+use std::assert_matches;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, UNIX_EPOCH};
@@ -42,7 +43,7 @@ fn a_loss_is_counted_even_if_the_holder_notices_it_first() {
         };
 
         let (result, ()) = join(lease.run(work), thaw).await;
-        assert!(matches!(result, Err(LeaseError::Lost)), "{result:?}");
+        assert_matches!(result, Err(LeaseError::Lost));
         assert_eq!(lease.stats().lost, 1);
     });
 }
@@ -112,7 +113,7 @@ fn work_is_cancelled_before_another_instance_can_have_the_lease() {
             async move { other.acquire().await.map(|next| (rt.now(), next)) }
         });
         let ended = held.run(std::future::pending::<()>()).await;
-        assert!(matches!(ended, Err(LeaseError::Lost)));
+        assert_matches!(ended, Err(LeaseError::Lost));
         let (cancelled, is_lost) = (rt.now(), !held.is_valid());
         let (taken, next) = waiting.await.unwrap().unwrap();
         assert!(cancelled < taken, "{cancelled:?}, {taken:?}");

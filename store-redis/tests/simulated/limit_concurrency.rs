@@ -1,5 +1,6 @@
 //! The shared concurrency limiter, with several instances in one simulation.
 
+use std::assert_matches;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
@@ -244,12 +245,12 @@ fn a_limit_changes_while_it_is_in_use() {
         // The lowest limit applies to all.
         ours.set_limit(2).unwrap();
         drop(ours.acquire_many(2).await.unwrap());
-        assert!(matches!(ours.acquire_many(3).await, Err(AcquireError::Weight(_))));
+        assert_matches!(ours.acquire_many(3).await, Err(AcquireError::Weight(_)));
         rt.sleep(Duration::from_secs(4)).await;
         let two = [theirs.acquire().await, theirs.acquire().await];
         let theirs = theirs.without_waiting();
         let error = theirs.acquire().await.unwrap_err();
-        assert!(matches!(error, AcquireError::Limited { .. }), "{error}");
+        assert_matches!(error, AcquireError::Limited { .. });
         drop(two);
 
         ours.set_limit(8).unwrap();
@@ -276,7 +277,7 @@ fn a_reload_changes_the_limit_only_if_it_was_edited() {
             let limiter = builder(&Client::new(&rt), 8).build(&rt).unwrap();
             limiter.prepare(&file(4), &file(edit), "calls").unwrap()();
 
-            assert!(matches!(limiter.acquire_many(limit + 1).await, Err(AcquireError::Weight(_))));
+            assert_matches!(limiter.acquire_many(limit + 1).await, Err(AcquireError::Weight(_)));
             drop(limiter.acquire_many(limit).await.unwrap());
             rt.sleep(ms(700)).await;
         });
@@ -381,7 +382,7 @@ fn a_lost_instance_frees_its_permits() {
         // The lease is renewed.
         let wait = async { other.acquire().await };
         let ended = Deadline::after(&rt, 3 * ttl).run(&rt, wait).await;
-        assert!(matches!(ended, Err(_) | Ok(Err(AcquireError::Elapsed(_)))), "{ended:?}");
+        assert_matches!(ended, Err(_) | Ok(Err(AcquireError::Elapsed(_))));
         lost_client.set(Condition::Silent);
         let start = rt.now();
         let permit = other.acquire_many(2).await.unwrap();
@@ -404,7 +405,7 @@ fn a_shorter_ttl_ends_no_permits_of_others() {
         let held = long.acquire_many(2).await.unwrap();
         for _ in 0..4 {
             let error = short.acquire().await.unwrap_err();
-            assert!(matches!(error, AcquireError::Limited { .. }), "{error}");
+            assert_matches!(error, AcquireError::Limited { .. });
             rt.sleep(ms(1_400)).await;
         }
         drop(held);
@@ -479,7 +480,7 @@ fn a_handle_without_waiting_rejects() {
         let second = limiter.acquire().await.unwrap();
         drop((first, second));
         let again = limiter.try_acquire_many(2).unwrap();
-        assert!(matches!(limiter.try_acquire_many(1), Err(TryAcquireError::Limited { .. })));
+        assert_matches!(limiter.try_acquire_many(1), Err(TryAcquireError::Limited { .. }));
         drop(again);
         check_released(&rt, &client).await;
     });
@@ -500,7 +501,7 @@ fn the_fallback_decides_during_an_outage() {
             let start = rt.now();
             for _ in 0..10 {
                 let error = refuse.acquire().await.unwrap_err();
-                assert!(matches!(error, AcquireError::Unavailable { .. }), "{error}");
+                assert_matches!(error, AcquireError::Unavailable { .. });
             }
             let mut admitted = Vec::new();
             for _ in 0..10 {
@@ -526,7 +527,7 @@ fn the_fallback_decides_during_an_outage() {
             rt.sleep(ms(1_300)).await;
             let late = Deadline::after(&rt, ms(500)).run(&rt, async { refuse.acquire().await });
             let late = late.await;
-            assert!(matches!(late, Err(_) | Ok(Err(AcquireError::Elapsed(_)))), "{late:?}");
+            assert_matches!(late, Err(_) | Ok(Err(AcquireError::Elapsed(_))));
             drop(admitted);
             drop(refuse.acquire_many(3).await.unwrap());
             check_released(&rt, &client).await;

@@ -1,5 +1,6 @@
 //! Waiters of a shared limiter that stay alive, but aren't polled.
 
+use std::assert_matches;
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering::Relaxed};
@@ -307,7 +308,7 @@ fn a_waiter_that_is_polled_once_a_second_starts_only_a_real_outage() {
         let mut call = limiter.start();
         rt.sleep(ms(1_000)).await;
         let result = timeout(rt, ms(600), &mut call).await.unwrap();
-        assert!(matches!(result, Err(AcquireError::Unavailable { .. })), "{result:?}");
+        assert_matches!(result, Err(AcquireError::Unavailable { .. }));
     });
 }
 
@@ -344,7 +345,7 @@ fn an_outage_is_noticed_behind_an_idle_waiter() {
             client.set(Condition::Silent);
             let idle = limiter.start();
             let result = timeout(rt, ms(1_300), limiter.acquire()).await.unwrap();
-            assert!(matches!(result, Err(AcquireError::Unavailable { .. })), "{result:?}");
+            assert_matches!(result, Err(AcquireError::Unavailable { .. }));
 
             client.set(Condition::Well);
             rt.sleep(ms(2_000)).await;
@@ -455,10 +456,10 @@ fn no_call_hangs_once_the_runtime_is_gone() {
 
         // Tokens need no task, but permits do, and so does a deadline in the queue.
         assert!(join_all([(); 5].map(|()| rate.acquire())).await.iter().all(Result::is_ok));
-        assert!(matches!(permits.acquire().await, Err(AcquireError::RuntimeGone)));
+        assert_matches!(permits.acquire().await, Err(AcquireError::RuntimeGone));
         let _idle = rate.start();
         let result = Deadline::after(rt, ms(1_000)).attach(rate.acquire()).await;
-        assert!(matches!(result, Err(AcquireError::RuntimeGone)), "{result:?}");
+        assert_matches!(result, Err(AcquireError::RuntimeGone));
 
         // A handle such as `CurrentTokio` can resolve to a new runtime.
         probe.is_gone.store(false, Relaxed);

@@ -1,5 +1,7 @@
 //! The keys of a shared rate limiter, their plans, and incoming requests during an outage.
 
+use std::assert_matches;
+
 use mtaio::keyed::PerKey;
 use mtaio::limit::{AcquireError, Rate};
 use mtaio::{Runtime, RuntimeExt};
@@ -27,7 +29,7 @@ async fn admitted(rt: &Sim, limiter: impl Fn(usize) -> SharedRateLimiter) -> u32
     for request in (0..).take_while(|_| rt.now() < end) {
         match limiter(request).acquire().await {
             Ok(()) => count += 1,
-            Err(error) => assert!(matches!(error, AcquireError::Limited { .. }), "{error}"),
+            Err(error) => assert_matches!(error, AcquireError::Limited { .. }),
         }
         rt.sleep(ms(5)).await;
     }
@@ -62,7 +64,7 @@ fn taken_tokens_count_under_a_new_plan() {
 
         assert_eq!(plan(0).unwrap_err().to_string(), "invalid `burst`: 0, expected 1 or more");
         let error = plan(10).unwrap().acquire_many(11).await.unwrap_err();
-        assert!(matches!(error, AcquireError::Weight(_)), "{error}");
+        assert_matches!(error, AcquireError::Weight(_));
     });
 }
 
@@ -106,7 +108,7 @@ fn in_an_outage_each_instance_limits_incoming_requests_by_itself() {
         let strict = builder(&client).fallback(Fallback::Refuse).build(&rt).unwrap();
         for limiter in [outgoing, strict.without_waiting()] {
             let error = limiter.for_key("eve").unwrap().acquire().await.unwrap_err();
-            assert!(matches!(error, AcquireError::Unavailable { .. }), "{error}");
+            assert_matches!(error, AcquireError::Unavailable { .. });
         }
     });
 }

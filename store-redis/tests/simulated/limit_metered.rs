@@ -1,5 +1,6 @@
 //! Settled costs and pauses of the shared rate limiter.
 
+use std::assert_matches;
 use std::cell::Cell;
 use std::time::Duration;
 
@@ -131,7 +132,7 @@ fn a_pause_beyond_the_deadline_fails_early_on_other_instances() {
         rt.sleep(ms(50)).await;
         let began = rt.now();
         let result = Deadline::after(&rt, ms(5_000)).run(&rt, theirs.acquire()).await;
-        assert!(matches!(result, Ok(Err(AcquireError::Elapsed(_)))), "{result:?}");
+        assert_matches!(result, Ok(Err(AcquireError::Elapsed(_))));
         assert!(rt.now() < began + ms(100));
     });
 }
@@ -235,7 +236,7 @@ fn during_an_outage_costs_and_pauses_apply_to_the_fallback() {
         has_exactly(&local, 600).await;
         open.pause_for(ms(500));
         rt.sleep(ms(50)).await;
-        assert!(matches!(open.acquire().await, Err(AcquireError::Limited { .. })));
+        assert_matches!(open.acquire().await, Err(AcquireError::Limited { .. }));
 
         // The server didn't grant these tokens, so it doesn't get them back.
         client.set(Condition::Well);

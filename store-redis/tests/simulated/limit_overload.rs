@@ -1,5 +1,6 @@
 //! `max_wait` keeps the shared limiters useful when they are overloaded under a deadline.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use mtaio::limit::{AcquireError, Limiter, LimiterExt, Rate};
@@ -29,7 +30,7 @@ async fn overload<L: Limiter>(rt: &Sim, instances: [L; 2]) -> usize {
         match call.await.unwrap().expect("no call should reach its deadline") {
             Ok(()) => served += 1,
             Err(error) => {
-                assert!(matches!(error, AcquireError::Elapsed(time) if time.limit() == ms(500)));
+                assert_matches!(error, AcquireError::Elapsed(time) if time.limit() == ms(500));
                 assert!(error.is_retryable());
             }
         }

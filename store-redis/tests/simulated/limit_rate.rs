@@ -1,5 +1,6 @@
 //! The shared rate limiter, with several instances in one simulation.
 
+use std::assert_matches;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -150,7 +151,7 @@ fn a_rate_changes_while_it_is_in_use() {
                 let expected = 10 * rate;
                 assert!(count + 2 >= expected && count <= expected + burst + 2, "{count}");
             }
-            assert!(matches!(limiter.acquire_many(burst + 1).await, Err(AcquireError::Weight(_))));
+            assert_matches!(limiter.acquire_many(burst + 1).await, Err(AcquireError::Weight(_)));
             limiter.acquire_many(burst).await.unwrap();
         }
         for (refused, field) in [(settings(1, 1), "batch"), (settings(1, 0), "burst")] {
@@ -163,7 +164,7 @@ fn a_rate_changes_while_it_is_in_use() {
         let mut file = ServiceSettings::default();
         file.rate_limits.insert("calls".into(), settings(10, 3));
         file.apply(&[("calls", &limiter)]).unwrap();
-        assert!(matches!(limiter.acquire_many(4).await, Err(AcquireError::Weight(_))));
+        assert_matches!(limiter.acquire_many(4).await, Err(AcquireError::Weight(_)));
     });
 }
 
@@ -179,7 +180,7 @@ fn a_reload_changes_only_the_edited_fields() {
             let limiter = builder(&Client::new(&rt), 50, 8).build(&rt).unwrap();
             limiter.prepare(&file((10, 4)), &file(edit), "calls").unwrap()();
 
-            assert!(matches!(limiter.acquire_many(burst + 1).await, Err(AcquireError::Weight(_))));
+            assert_matches!(limiter.acquire_many(burst + 1).await, Err(AcquireError::Weight(_)));
             limiter.acquire_many(burst).await.unwrap();
             let count = admitted(&rt, &[limiter], Duration::from_secs(10)).await;
             assert!(count.abs_diff(10 * rate) <= burst + 2, "{edit:?}: {count}");
@@ -209,10 +210,10 @@ fn a_batch_saves_round_trips() {
     explore(|rt| async move {
         let client = Client::new(&rt);
         let limiter = builder(&client, 10, 20).batch(5).build(&rt).unwrap();
-        assert!(matches!(
+        assert_matches!(
             limiter.try_acquire_many(1),
             Err(TryAcquireError::Limited { retry_after: None })
-        ));
+        );
         for _ in 0..10 {
             limiter.acquire().await.unwrap();
         }

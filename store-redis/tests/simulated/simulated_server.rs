@@ -1,5 +1,7 @@
 //! A node connected to the simulated Redis.
 
+use std::assert_matches;
+
 use futures_util::StreamExt;
 use mtaio::RuntimeExt;
 use mtaio::cache::{CacheNode, Invalidation};
@@ -57,7 +59,7 @@ fn a_proxy_gets_only_commands_that_it_knows() {
         let (net, redis) = (Net::new(&rt), Redis::new(&rt));
         redis.intercept(|command| {
             // A panic closes the connection.
-            assert!(matches!(command[0], b"PING" | b"GET" | b"SET" | b"UNLINK"), "{command:?}");
+            assert_matches!(command[0], b"PING" | b"GET" | b"SET" | b"UNLINK", "{command:?}");
             None
         });
         redis.listen(&net.host("redis"), 6379).unwrap();

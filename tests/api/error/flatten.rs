@@ -1,5 +1,6 @@
 //! What `flatten_err` returns for the caller's errors, and for the components' own failures.
 
+use std::assert_matches;
 use std::fmt;
 use std::future::pending;
 use std::sync::Arc;
@@ -34,7 +35,7 @@ fn every_wrapper_returns_the_callers_error() {
         Err(ServeError::Stage(stage)).flatten_err(),
     ];
     for result in results {
-        assert!(matches!(result, Err(ShopError::NotFound(_))), "{result:?}");
+        assert_matches!(result, Err(ShopError::NotFound(_)));
     }
 
     let shared = Err::<(), _>(LayeredError::Failed(Arc::new(missing()))).flatten_err();
@@ -86,12 +87,12 @@ fn an_executors_single_task_has_one_error() {
         let run = |result: Result<u32, ShopError>| executor.run(async { result });
 
         assert_eq!(run(Ok(7)).await.flatten_err().unwrap(), 7);
-        assert!(matches!(run(Err(missing())).await.flatten_err(), Err(ShopError::NotFound(_))));
+        assert_matches!(run(Err(missing())).await.flatten_err(), Err(ShopError::NotFound(_)));
 
         let cancelled: Result<Result<u32, ShopError>, _> = Err(RunError::Cancelled);
         let error = cancelled.flatten_err().unwrap_err();
         let ShopError::Mtaio(error) = error else { panic!("{error:?}") };
-        assert!(matches!(find_cause(&error), Some(RunError::Cancelled)), "{error:?}");
+        assert_matches!(find_cause(&error), Some(RunError::Cancelled), "{error:?}");
     });
 }
 
@@ -232,7 +233,7 @@ impl Stage<u32> for NoModel {
 fn opening_a_builder_returns_the_pipelines_error() {
     Sim::run(0, async |rt| {
         let opened = pipeline::<ShopError>().then(NoModel).open(&rt).await;
-        assert!(matches!(opened, Err(ShopError::NotFound(_))), "{opened:?}");
+        assert_matches!(opened, Err(ShopError::NotFound(_)));
 
         let opened = pipeline::<ShopError>().then(NoModel).buffer(0).open(&rt).await;
         let Err(ShopError::Mtaio(error)) = opened else { panic!("{opened:?}") };

@@ -2,6 +2,7 @@
 
 #![allow(clippy::expect_used, reason = "a test may fail")]
 
+use std::assert_matches;
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,7 +36,7 @@ async fn a_refresh_sees_its_callers_tenant<R: Runtime>(rt: R) {
         rt.sleep(TTL * 3 / 4).await;
 
         let read = TENANT.scope(7, cache.get_or_refresh(&7, plan));
-        assert!(matches!(Deadline::after(&rt, TTL).run(&rt, read).await, Ok(Ok(1))));
+        assert_matches!(Deadline::after(&rt, TTL).run(&rt, read).await, Ok(Ok(1)));
         rt.sleep(ms(10)).await;
         assert_eq!(cache.get(&7), Some(7));
     }
@@ -52,7 +53,7 @@ async fn a_layered_refresh_sees_its_callers_tenant<R: Runtime>(rt: R) {
 
     let load = || futures::TryFutureExt::map_ok(plan(), Some);
     let read = TENANT.scope(7, cache.get_or_refresh(&7, load));
-    assert!(matches!(Deadline::after(&rt, TTL).run(&rt, read).await, Ok(Ok(Some(1)))));
+    assert_matches!(Deadline::after(&rt, TTL).run(&rt, read).await, Ok(Ok(Some(1))));
     rt.sleep(ms(10)).await;
     assert_eq!(shared.get(&7).await.ok(), Some(Some(7)));
 }

@@ -82,8 +82,7 @@ fn futures_of_caches_keep_their_auto_traits() {
         .node("a", node)
         .build(&rt)
         .unwrap();
-    let layered =
-        LayeredCache::builder(&shared).local_ttl(Duration::from_mins(1)).build().unwrap();
+    let layered = LayeredCache::builder(&shared).local_ttl(Duration::from_mins(1)).build().unwrap();
     assert_impl!(layered.get(&1), Send);
     assert_impl!(layered.get_or_load(&1, call), Send);
     assert_impl!(layered.get_or_load_many(&[1], |_| call::<Vec<_>>()), Send);

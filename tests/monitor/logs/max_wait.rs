@@ -1,5 +1,7 @@
 //! An overloaded rate limiter without `max_wait` warns once, however many keys and callers it rejects.
 
+use std::assert_matches;
+
 use futures::future::join_all;
 use mtaio::RuntimeExt;
 use mtaio::keyed::PerKey;
@@ -92,7 +94,7 @@ fn a_limiter_that_needs_no_advice_does_not_warn() {
         let unbounded = limiter(&rt);
         let deadline = Deadline::after(&rt, ms(250));
         let burst = join_all((0..300).map(|_| deadline.run(&rt, unbounded.acquire()))).await;
-        assert!(matches!(burst[299], Ok(Err(_))));
+        assert_matches!(burst[299], Ok(Err(_)));
 
         let permits = ConcurrencyLimiter::new(&rt, 1)?;
         let resource = ResourceLimiter::new(permits.clone().max_wait(ms(150))?, limiter(&rt));

@@ -1,5 +1,7 @@
 //! Charts show what happened, even while nobody was looking.
 
+use std::assert_matches;
+
 use mtaio::RuntimeExt;
 use mtaio::monitor::{HistogramOptions, Monitor, Page, Registry};
 use mtaio_sim::Sim;
@@ -110,8 +112,8 @@ pub fn the_hour_is_drawn_after_four_hidden_hours(browser: &mut Browser) {
         tab.show();
 
         tab.assert_shows(".requests th.trend-column", "last 60 min");
-        assert!(matches!(tab.extent(".requests", LINE), (0..=1, 100)));
-        assert!(matches!(tab.extent(".breakers", RED), (49..=50, 50..=51)));
+        assert_matches!(tab.extent(".requests", LINE), (0..=1, 100));
+        assert_matches!(tab.extent(".breakers", RED), (49..=50, 50..=51));
 
         // The chart goes on, and the keyboard reads it too.
         tab.watch(SECOND * 4, SECOND * 2).await;

@@ -1,5 +1,6 @@
 //! The page is never green when the service isn't, or when it can't tell.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -62,7 +63,7 @@ pub fn a_periodic_task_that_fails_is_not_green(browser: &mut Browser) {
         let mut tab = Tab::open(browser, &rt, &page);
         assert_eq!(tab.browser.text(".tasks td.state.notable"), "failing");
         tab.assert_shows("#attention", "(3 runs in a row)");
-        assert!(matches!(tab.extent(".tasks", GREEN), (0, 25..=27)));
+        assert_matches!(tab.extent(".tasks", GREEN), (0, 25..=27));
 
         is_broken.store(false, Ordering::Relaxed);
         tab.hide();
@@ -101,7 +102,7 @@ pub fn a_queue_whose_attempts_fail_needs_attention(browser: &mut Browser) {
         let mut tab = Tab::open(browser, &rt, &page);
         for _ in 0..3 {
             let listed = entries(tab.browser);
-            assert!(matches!(&listed[..], [(name, _)] if name == "mails"), "{listed:?}");
+            assert_matches!(&listed[..], [(name, _)] if name == "mails", "{listed:?}");
             tab.assert_shows("#attention", "failing attempts for 10 min, most recently 100 %");
             tab.assert_shows(".reason.notable", "is failing attempts, most recently 100 %");
             tab.watch(SECOND * 2, SECOND * 2).await;

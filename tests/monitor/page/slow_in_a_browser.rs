@@ -1,5 +1,7 @@
 //! Checks of the release tier. They save screenshots in `target/tmp`.
 
+use std::assert_matches;
+
 use mtaio::RuntimeExt;
 use mtaio::monitor::{Page, Registry, Severity};
 use mtaio_sim::Sim;
@@ -41,7 +43,7 @@ fn an_open_tab_keeps_the_whole_period_on_a_level_heap() {
         tab.watch(MINUTE * 12, SECOND * 2).await;
         tab.assert_shows(".metrics th.trend-column", "last 15 min");
         assert_eq!([tab.extent(".metrics", LINE), tab.extent(".breakers", GREEN)], [(0, 100); 2]);
-        assert!(matches!(tab.extent(".breakers", RED), (19..=20, 20..=21)));
+        assert_matches!(tab.extent(".breakers", RED), (19..=20, 20..=21));
 
         tab.watch(HOUR, SECOND * 20).await;
         let (bytes, nodes) = memory(tab.browser);

@@ -1,5 +1,6 @@
 //! Supervised tasks on the page.
 
+use std::assert_matches;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,7 +70,7 @@ pub(super) fn a_run_that_hangs_is_not_green(browser: &mut Browser) {
         tab.hide();
         rt.sleep(2 * MINUTE).await;
         tab.show();
-        assert!(matches!(tab.extent(".tasks", GREEN), (0, 38..=42)));
+        assert_matches!(tab.extent(".tasks", GREEN), (0, 38..=42));
         assert_eq!(tab.browser.text(".tasks td.state.info"), "busy for 6 min");
         tab.close();
         tasks.shutdown(Duration::ZERO).await.unwrap_err();

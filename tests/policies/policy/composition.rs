@@ -57,7 +57,7 @@ async fn an_attempt_that_hangs_is_tried_again<R: Runtime>(rt: R) {
     let error = never.unwrap_err();
     assert_eq!(error.attempts(), 3);
     assert_eq!(error.elapsed().map(|elapsed| elapsed.by()), Some(TimeLimit::Timeout));
-    assert!(matches!(error, PolicyError::Exhausted(retries) if retries.reason == GaveUp::Attempts));
+    assert_matches!(error, PolicyError::Exhausted(retries) if retries.reason == GaveUp::Attempts);
 }
 
 async fn the_deadline_is_for_all_attempts<R: Runtime>(rt: R) {
@@ -67,14 +67,11 @@ async fn the_deadline_is_for_all_attempts<R: Runtime>(rt: R) {
     let error = policy.run(async |_| Err::<(), _>("busy")).await.unwrap_err();
     // The retry stops instead of backing off past the deadline.
     assert_eq!(error.failed(), Some(&"busy"));
-    assert!(matches!(error, PolicyError::Exhausted(retries) if retries.reason == GaveUp::Deadline));
+    assert_matches!(error, PolicyError::Exhausted(retries) if retries.reason == GaveUp::Deadline);
     assert!(rt.now() - begun < LONG);
 
     let hangs = policy.run(async |_| std::future::pending::<Result<(), &str>>().await).await;
-    assert!(
-        matches!(hangs, Err(PolicyError::Elapsed(late)) if late.limit() == ms(30)),
-        "{hangs:?}"
-    );
+    assert_matches!(hangs, Err(PolicyError::Elapsed(late)) if late.limit() == ms(30));
     assert!(rt.now() - begun >= ms(30));
 }
 
@@ -103,7 +100,7 @@ async fn an_open_breaker_ends_the_attempts<R: Runtime>(rt: R) {
 
     let calls = count.clone();
     let refused = policy.run(async move |_| Ok::<_, &str>(calls.up())).await;
-    assert!(matches!(refused, Err(PolicyError::Open(_))), "{refused:?}");
+    assert_matches!(refused, Err(PolicyError::Open(_)));
     assert_eq!(count.get(), 2, "an open breaker should prevent the call");
 }
 
@@ -136,10 +133,7 @@ async fn a_call_rejected_by_an_inner_stage_is_not_made<R: Runtime>(rt: R) {
     let held = permits.try_acquire().unwrap();
     for _ in 0..3 {
         let refused = policy.run(async |_| Ok::<_, String>(1)).await;
-        assert!(
-            matches!(refused, Err(PolicyError::Limited(AcquireError::Full { .. }))),
-            "{refused:?}"
-        );
+        assert_matches!(refused, Err(PolicyError::Limited(AcquireError::Full { .. })));
     }
     assert_eq!(breaker.stats().calls, 0);
     drop(held);

@@ -1,5 +1,6 @@
 //! Per-call costs, and pauses from `Retry-After`.
 
+use std::assert_matches;
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -52,7 +53,7 @@ async fn each_attempt_is_charged_according_to_how_it_ends<R: Runtime>(rt: R) {
     policy.run(async |_| Ok(0)).await.unwrap();
     assert_eq!(used(&tokens), 558, "a call without a cost should count as 1");
     let error = policy.with_cost(&Cost::new(1_001)).run(async |_| Ok(0)).await.unwrap_err();
-    assert!(matches!(error, PolicyError::Limited(AcquireError::Weight(_))), "{error}");
+    assert_matches!(error, PolicyError::Limited(AcquireError::Weight(_)));
 }
 
 async fn calls_that_are_cut_off_cannot_exceed_the_quota<R: Runtime>(rt: R) {

@@ -1,5 +1,7 @@
 //! Hedged requests.
 
+use std::assert_matches;
+
 use mtaio::policy::{
     Always, Attempt, BudgetSettings, Hedge, HedgeSettings, Policy, PolicySettings, Retry,
     RetryBudget, RetrySettings,
@@ -248,7 +250,7 @@ fn no_call_outlives_the_result() {
                         let policy = Policy::builder(&clock).hedge(hedge).build().unwrap();
                         policy.run(call).await.map_err(|error| error.into_failed().unwrap())
                     };
-                    assert!(matches!(answer, Ok(5..) | Err(..5)), "{answer:?}");
+                    assert_matches!(answer, Ok(5..) | Err(..5));
                     assert_eq!(own.now(), 0);
                     assert!(own.most() <= 3);
                 })

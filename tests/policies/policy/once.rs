@@ -1,5 +1,6 @@
 //! `run_once` makes a call once, whatever ends it.
 
+use std::assert_matches;
 use std::future::pending;
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
@@ -105,7 +106,7 @@ async fn the_call_is_made_once_however_it_ends<R: Runtime>(rt: R) {
                 assert_eq!(answer, Err(PolicyError::Failed("failed".to_owned())));
             }
             (End::Hangs, Ok(answer)) => {
-                assert!(matches!(answer, Err(PolicyError::Elapsed(_))), "{answer:?}");
+                assert_matches!(answer, Err(PolicyError::Elapsed(_)));
             }
             (End::Panics, Err(_)) => {}
             (_, answer) => panic!("{end:?}: {answer:?}"),
@@ -122,11 +123,11 @@ async fn a_rejection_is_not_retried<R: Runtime>(rt: R) {
     let policy = policy(&rt, &breaker, &permits, &attempts, LONG);
     let held = permits.try_acquire().unwrap();
     let refused = policy.run_once(async |_| Ok(1)).await;
-    assert!(matches!(refused, Err(PolicyError::Limited(_))), "{refused:?}");
+    assert_matches!(refused, Err(PolicyError::Limited(_)));
     drop(held);
     breaker.force_open();
     let refused = policy.run_once(async |_| Ok(1)).await;
-    assert!(matches!(refused, Err(PolicyError::Open(_))), "{refused:?}");
+    assert_matches!(refused, Err(PolicyError::Open(_)));
     assert_eq!((attempts.get(), breaker.stats().refused), (2, 1));
 }
 

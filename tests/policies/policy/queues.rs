@@ -1,5 +1,6 @@
 //! Time spent waiting for a limiter doesn't count as a service failure, whichever stages wrap the limiter.
 
+use std::assert_matches;
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -72,7 +73,7 @@ fn a_limiter_outside_the_timeout_takes_no_time_from_the_attempt() {
         }
         // The timeout of 10 s still limits the call itself, and the breaker counts that.
         let once = policy.run_once(async |_| pending::<Result<(), String>>().await).await;
-        assert!(matches!(once, Err(PolicyError::Elapsed(_))), "{once:?}");
+        assert_matches!(once, Err(PolicyError::Elapsed(_)));
         assert_eq!(policy.breaker_stats().unwrap().failures, 1);
         // Its place in the order is checked.
         let refused = Policy::<String>::builder(&rt).settings(&PolicySettings::default(), Always);
@@ -170,7 +171,7 @@ async fn a_call_that_was_never_made_may_be_retried<R: Runtime>(rt: R) {
         assert_eq!(policy.run(async |_| Ok(1)).await, Ok(1));
     }
     let late = policy.run(async |_| pending::<Result<u32, String>>().await).await;
-    assert!(matches!(late.unwrap_err().last(), PolicyError::Elapsed(_)));
+    assert_matches!(late.unwrap_err().last(), PolicyError::Elapsed(_));
 }
 
 /// To the outer policy, its function runs. It may have called other services before.
@@ -182,7 +183,7 @@ async fn a_wait_inside_the_called_function_counts_as_call_time<R: Runtime>(rt: R
     let outer = outer.build().unwrap();
     for _ in 0..2 {
         let late = outer.run(async |_| inner.run(async |_| Ok::<_, String>(())).await).await;
-        assert!(matches!(late, Err(PolicyError::Elapsed(_))), "{late:?}");
+        assert_matches!(late, Err(PolicyError::Elapsed(_)));
     }
     assert_eq!(breaker.state(), BreakerState::Open);
 }
@@ -223,7 +224,7 @@ async fn a_rejected_call_is_never_slow<R: Runtime>(rt: R) {
     let _held = permits.try_acquire().unwrap();
 
     let result = policy.run(async |_| Ok::<_, String>(())).await;
-    assert!(matches!(result, Err(PolicyError::Limited(_))), "{result:?}");
+    assert_matches!(result, Err(PolicyError::Limited(_)));
     assert_eq!(breaker.stats().calls, 0);
 }
 

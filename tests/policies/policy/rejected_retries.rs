@@ -1,5 +1,6 @@
 //! If a circuit breaker or limiter rejects a retry, the error keeps the failure before it.
 
+use std::assert_matches;
 use std::error::Error as StdError;
 use std::fmt;
 
@@ -53,7 +54,7 @@ async fn the_last_failure_is_the_source<R: Runtime>(rt: R) {
     assert_eq!(error.into_last_failure(), Ok(Status(503)));
 
     let refused = policy.run(async |_| Err::<(), _>(Status(503))).await.unwrap_err();
-    assert!(matches!(refused, PolicyError::Open(_)), "{refused}");
+    assert_matches!(refused, PolicyError::Open(_));
     assert_eq!(refused.clone().into_last_failure(), Err(refused));
     let metrics = registry.render();
     for (reason, count) in [("open", 2), ("stopped", 0)] {
@@ -76,7 +77,7 @@ async fn a_limiters_rejection_keeps_the_last_failure_too<R: Runtime>(rt: R) {
     let retry = Retry::constant(ms(1)).max_attempts(2).listener(taker).any_error().build().unwrap();
     let policy = Policy::builder(&rt).retry(retry).concurrency_limit(&permits).build().unwrap();
     let error = policy.run(async |_| Err::<(), _>(Status(500))).await.unwrap_err();
-    assert!(matches!(error.last(), PolicyError::Limited(_)), "{error}");
+    assert_matches!(error.last(), PolicyError::Limited(_), "{error}");
     assert_eq!(exhausted(&error), GaveUp::Attempts);
     assert_eq!(find::<Status>(&error), Some(&Status(500)));
     assert_eq!(error.into_last_failure(), Ok(Status(500)));

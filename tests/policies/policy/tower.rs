@@ -1,5 +1,6 @@
 //! Policies as tower layers.
 
+use std::assert_matches;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -204,7 +205,7 @@ async fn each_stage_works_in_a_layer<R: Runtime>(rt: R) {
     assert!(ask(&mut service, Request { failures: 1, ..request(3) }).await.is_err());
     assert_eq!(breaker.state(), BreakerState::Open);
     let refused = ask(&mut service, request(3)).await;
-    assert!(matches!(refused, Err(PolicyError::Open(_))), "{refused:?}");
+    assert_matches!(refused, Err(PolicyError::Open(_)));
     assert_eq!(calls.get(), 1);
 
     let permits = ConcurrencyLimiter::new(&rt, 4).unwrap();

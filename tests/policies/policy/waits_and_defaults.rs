@@ -1,5 +1,6 @@
 //! Calls that wait for an open breaker, last attempts, and the defaults of the short constructors.
 
+use std::assert_matches;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -49,13 +50,13 @@ async fn a_wait_for_the_breaker_ends_at_the_deadline_and_if_it_is_forced_open<R:
         Policy::builder(&rt).deadline(ms(100)).retry(retry).breaker(&breaker).build().unwrap();
     breaker.try_begin().unwrap().failure();
     let late = policy.run(async |_| Ok::<_, String>(())).await;
-    assert!(matches!(late, Err(PolicyError::Open(_))), "{late:?}");
+    assert_matches!(late, Err(PolicyError::Open(_)));
 
     breaker.force_open();
     let retry = Retry::constant(ms(1)).wait_for_breaker().any_error().build().unwrap();
     let policy = Policy::builder(&rt).retry(retry).breaker(&breaker).build().unwrap();
     let forced = policy.run(async |_| Ok::<_, String>(())).await;
-    assert!(matches!(forced, Err(PolicyError::Open(open)) if open.is_forced()), "{forced:?}");
+    assert_matches!(forced, Err(PolicyError::Open(open)) if open.is_forced());
 }
 
 /// Many callers wait for one breaker. Its probes decide, and the others follow.

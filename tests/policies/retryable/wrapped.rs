@@ -1,5 +1,6 @@
 //! The library's errors are `Retryable`, even if a user's error wraps them.
 
+use std::assert_matches;
 use std::error::Error as StdError;
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,7 +57,7 @@ async fn an_enum_can_delegate_its_verdict<R: Runtime>(rt: R) {
     });
     let error = error.await.expect_err("the call should fail");
     assert_eq!((error.attempts, error.reason), (2, GaveUp::Stopped));
-    assert!(matches!(error.last, Lookup::NotThere));
+    assert_matches!(error.last, Lookup::NotThere);
 }
 
 /// An error that does not implement `Retryable`.

@@ -1,6 +1,7 @@
 //! Changing settings while policies, limiters and breakers are in use.
 
 use std::any::TypeId;
+use std::assert_matches;
 use std::sync::{Arc, Barrier, Mutex};
 use std::thread;
 use std::time::Duration;
@@ -256,7 +257,7 @@ async fn an_open_breaker_stays_open<R: Runtime>(rt: R) {
     }
     policy.apply(&PolicySettings { retry: None, ..settings }).unwrap();
     let rejected = policy.run(async |_| Ok::<_, ()>(())).await;
-    assert!(matches!(rejected, Err(PolicyError::Open(_))), "{rejected:?}");
+    assert_matches!(rejected, Err(PolicyError::Open(_)));
     // The policy's listener receives each of the breaker's events once.
     let events = events.lock().unwrap().clone();
     let count = |wanted| events.iter().filter(|event| **event == wanted).count();
@@ -297,7 +298,7 @@ async fn a_retry_budget_keeps_its_balance<R: Runtime>(rt: R) {
     policy.apply(&PolicySettings { budget: Some(budget), ..settings }).unwrap();
     let failed = policy.run(async |_| Err::<(), _>(())).await.unwrap_err();
     assert_eq!(failed.attempts(), 1 + 3);
-    assert!(matches!(failed, PolicyError::Exhausted(error) if error.reason == GaveUp::Budget));
+    assert_matches!(failed, PolicyError::Exhausted(error) if error.reason == GaveUp::Budget);
 }
 
 /// The cache takes fewer entries than it has shards. A window can't change while it is in use.

@@ -1,5 +1,6 @@
 //! Policies whose settings come from a file.
 
+use std::assert_matches;
 use std::future::pending;
 use std::time::Duration;
 
@@ -43,8 +44,8 @@ async fn a_policy_has_the_stages_of_its_settings<R: Runtime>(rt: R) {
     assert_eq!(result.await, Ok(2));
     // The function does not classify timeouts, so this is no retry. It opens the breaker.
     let late = policy.run(async |_| pending::<Result<(), _>>().await).await;
-    assert!(matches!(late, Err(PolicyError::Elapsed(_))), "{late:?}");
-    assert!(matches!(policy.run(async |_| Ok(1)).await, Err(PolicyError::Open(_))));
+    assert_matches!(late, Err(PolicyError::Elapsed(_)));
+    assert_matches!(policy.run(async |_| Ok(1)).await, Err(PolicyError::Open(_)));
 }
 
 async fn a_stage_can_be_left_out<R: Runtime>(rt: R) {

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
+use std::assert_matches;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::sync::{Arc, mpsc};
@@ -99,7 +100,7 @@ async fn failures_are_reported_and_the_checks_continue_until_dropped<R: Runtime>
         service.write(&text);
         rt.sleep(3 * PERIOD).await;
         let errors: Vec<_> = errors.try_iter().collect();
-        assert!(matches!(&*errors, [error] if error.contains(expected)), "{errors:?}");
+        assert_matches!(&*errors, [error] if error.contains(expected), "{errors:?}");
     }
     fs::remove_file(&service.path).unwrap();
     rt.sleep(2 * PERIOD).await;

@@ -1,5 +1,6 @@
 //! Emitting: order, failures, single calls, stopped events, and handlers that use their emitter.
 
+use std::assert_matches;
 use std::marker::PhantomPinned;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -71,9 +72,7 @@ async fn a_failure_or_a_panic_does_not_stop_other_handlers<R: Runtime>(_rt: R) {
         let told = failures[0].error.downcast_ref::<std::io::Error>().unwrap();
         assert_eq!(told.to_string(), "too much");
         assert_eq!(failures[1].listener, panicking.id());
-        assert!(
-            matches!(&failures[1].error, HandlerError::Panicked(p) if p.message() == "on purpose")
-        );
+        assert_matches!(&failures[1].error, HandlerError::Panicked(p) if p.message() == "on purpose");
     }
     assert_eq!(emitter.emit(Number(1)).await.failed(), 2);
     let stats = emitter.stats();

@@ -12,6 +12,7 @@ mod into_watch;
 mod many_subscribers;
 mod wait_for;
 
+use std::assert_matches;
 use std::cmp::Ordering;
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
@@ -322,9 +323,9 @@ fn a_derived_value_ends_with_its_last_handle() {
     );
     drop(then);
     let wakes = Wakes::new();
-    assert!(matches!(poll_with(pin!(watch.changed()), &wakes), Poll::Ready(None)));
-    assert!(matches!(poll_with(pin!(changes.next()), &wakes), Poll::Ready(Some(_))));
-    assert!(matches!(poll_with(pin!(changes.next()), &wakes), Poll::Ready(None)));
+    assert_matches!(poll_with(pin!(watch.changed()), &wakes), Poll::Ready(None));
+    assert_matches!(poll_with(pin!(changes.next()), &wakes), Poll::Ready(Some(_)));
+    assert_matches!(poll_with(pin!(changes.next()), &wakes), Poll::Ready(None));
 }
 
 #[test]

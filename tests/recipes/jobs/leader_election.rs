@@ -1,5 +1,6 @@
 //! Two instances, of which `a` is elected first. The leader sends invoices once a minute.
 
+use std::assert_matches;
 use std::cell::Cell;
 
 use mtaio::Runtime;
@@ -38,7 +39,7 @@ async fn sole_leader() -> u64 {
     let sent = MAILER.succeeded().len();
     sleep(2 * MINUTE).await;
     let fences = MAILER.succeeded().split_off(sent);
-    assert!(matches!(fences[..], [first, second] if first == second), "{fences:?}");
+    assert_matches!(fences[..], [first, second] if first == second, "{fences:?}");
     fences[0]
 }
 
@@ -110,7 +111,7 @@ fn a_shutdown_lets_a_slow_call_finish_and_then_hands_over() {
 
         sleep(2 * SECOND).await;
         let fences = MAILER.succeeded();
-        assert!(matches!(fences[..], [first, second] if first < second), "{fences:?}");
+        assert_matches!(fences[..], [first, second] if first < second, "{fences:?}");
         Ok(())
     });
 }

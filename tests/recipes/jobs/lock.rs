@@ -1,5 +1,7 @@
 //! Instances that rebuild an index, one at a time.
 
+use std::assert_matches;
+
 use mtaio::Runtime;
 use mtaio_sim::net::Link;
 
@@ -28,7 +30,7 @@ fn instances_that_start_together_take_turns() {
 
         assert!(sim().now() - began >= 60 * SECOND);
         let fences = INDEX.succeeded();
-        assert!(matches!(fences[..], [a, b, c] if a < b && b < c), "{fences:?}");
+        assert_matches!(fences[..], [a, b, c] if a < b && b < c, "{fences:?}");
         Ok(())
     });
 }

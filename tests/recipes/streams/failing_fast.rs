@@ -1,5 +1,7 @@
 //! A conversion that is useless once a segment has failed.
 
+use std::assert_matches;
+
 use mtaio::time::Deadline;
 use tokio::time::{Instant, sleep};
 
@@ -55,7 +57,7 @@ async fn a_conversion_that_a_deadline_stops_is_an_error() {
     STORAGE.start_incident(Fault::Delay(MINUTE));
     for limit in [Duration::ZERO, 90 * SECOND] {
         let result = finish(Deadline::after(&rt, limit).attach(convert(&rt, 2))).await;
-        assert!(matches!(result, Ok(2) | Err(_)), "{result:?} within {limit:?}");
+        assert_matches!(result, Ok(2) | Err(_), "{result:?} within {limit:?}");
     }
 }
 

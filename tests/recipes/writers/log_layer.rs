@@ -1,5 +1,6 @@
 //! The `tracing` layer, in front of the writer for an HTTP API.
 
+use std::assert_matches;
 use std::cell::{Cell, RefCell};
 
 use futures::future::BoxFuture;
@@ -69,7 +70,7 @@ fn shipped(text: &str) -> usize {
 async fn the_program_ships_its_line() {
     finish(main()).await.unwrap();
     let lines = SHIPPED.take();
-    assert!(matches!(&lines[..], [line] if line.ends_with(": paid order=7\n")), "{lines:?}");
+    assert_matches!(&lines[..], [line] if line.ends_with(": paid order=7\n"), "{lines:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,5 +1,6 @@
 //! The simulated network: what hosts, links and connections guarantee.
 
+use std::assert_matches;
 use std::cell::Cell;
 use std::io::ErrorKind;
 use std::sync::Arc;
@@ -361,7 +362,7 @@ fn a_loss_of_power_leaves_connections_half_open_until_the_client_writes() {
         let reading = connection.read(&mut buf);
         let timer = rt.sleep(Duration::from_secs(20));
         let first = select(Box::pin(reading), timer).await;
-        assert!(matches!(first, Either::Right(_)), "the client should not notice the power loss");
+        assert_matches!(first, Either::Right(_), "the client should not notice the power loss");
         drop(first);
         assert_eq!(
             ask(&mut connection, b"1").await.unwrap_err().kind(),

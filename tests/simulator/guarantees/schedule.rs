@@ -1,5 +1,6 @@
 //! The seed decides the order of tasks and all random numbers.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -134,7 +135,7 @@ async fn the_waker_of_an_ended_task_wakes_no_other<R: Runtime>(rt: R) {
     rt.sleep(ms(1)).await;
     assert_eq!(polls.load(Ordering::Relaxed), 1);
     next.abort();
-    assert!(matches!(next.await, Err(JoinError::Cancelled)));
+    assert_matches!(next.await, Err(JoinError::Cancelled));
 }
 
 #[test]

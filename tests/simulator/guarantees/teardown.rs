@@ -1,6 +1,7 @@
 //! After a run, everything has been dropped, even after a failure. The conformance suite covers what every
 //! runtime guarantees after shutdown.
 
+use std::assert_matches;
 use std::future::{pending, poll_fn};
 use std::pin::pin;
 use std::sync::Arc;
@@ -66,7 +67,7 @@ fn a_destructor_may_spawn_and_sleep_after_the_run() {
             let held = Arc::clone(&held);
             let task = late.spawn(async move { drop(held) });
             let mut cx = Context::from_waker(Waker::noop());
-            assert!(matches!(pin!(task).poll(&mut cx), Poll::Ready(Err(JoinError::RuntimeGone))));
+            assert_matches!(pin!(task).poll(&mut cx), Poll::Ready(Err(JoinError::RuntimeGone)));
             assert!(pin!(late.sleep(ms(1))).poll(&mut cx).is_pending());
         });
         rt.spawn_detached(TaskName::new("guarded"), async move {
@@ -92,7 +93,7 @@ fn a_job_that_did_not_run_is_dropped() {
         });
         let task = task.unwrap().unwrap();
         let outcome = pin!(task).poll(&mut Context::from_waker(Waker::noop()));
-        assert!(matches!(outcome, Poll::Ready(Ok(_) | Err(JoinError::RuntimeGone))), "{outcome:?}");
+        assert_matches!(outcome, Poll::Ready(Ok(_) | Err(JoinError::RuntimeGone)));
         assert_eq!(Arc::strong_count(&ran), 1);
     }
     let ran = ran.load(Ordering::Relaxed);

@@ -1,5 +1,6 @@
 //! A keyed stage that is shared by concurrent `process` calls and runs.
 
+use std::assert_matches;
 use std::sync::{Arc, OnceLock};
 
 use futures_util::future::{join, join_all};
@@ -93,7 +94,7 @@ async fn reentry_with_a_held_key_fails<R: Runtime>(rt: R) {
 
     assert!(open.process(vec![1, 1]).await.expect("`process` should succeed"));
     assert!(open.process(vec![1, 2, 1]).await.expect("`process` should succeed"));
-    assert!(matches!(open.process(vec![]).await, Err(PipelineError::Panicked { .. })));
+    assert_matches!(open.process(vec![]).await, Err(PipelineError::Panicked { .. }));
     assert!(!open.process(vec![1, 2, 3]).await.expect("`process` should succeed"));
 }
 

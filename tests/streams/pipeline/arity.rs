@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use mtaio::pipeline::{Parallel, PipelineError, pipeline};
 use mtaio::{Runtime, pipeline::Stage};
 use mtaio_test::on_every_runtime;
@@ -44,7 +46,7 @@ async fn process_returns_the_output_of_one_item<R: Runtime>(rt: R) {
     let panics = pipeline::<String>().map(|n: i32| 6 / n).build().expect("valid settings");
     let panics = panics.open(&rt).await.expect("`open` should succeed");
     let error = panics.process(0).await.expect_err("expected a panic");
-    assert!(matches!(error, PipelineError::Panicked { .. }), "{error}");
+    assert_matches!(error, PipelineError::Panicked { .. });
     assert_eq!(panics.process(3).await.expect("`process` should succeed"), 2);
 }
 

@@ -1,5 +1,7 @@
 //! Batches by weight and by key.
 
+use std::assert_matches;
+
 use futures_util::{StreamExt as _, stream};
 use mtaio::pipeline::{Batch, PipelineError, pipeline};
 use mtaio::{Runtime, RuntimeExt};
@@ -101,6 +103,6 @@ fn a_panicking_key_fails_only_its_item_and_open_batches_are_flushed() {
         let (out, report) = run.await.expect("the panic should be contained");
         assert_eq!(out, ["a1a2", "b1", "a3"]);
         assert_eq!((report.delivered, report.failed), (4, 1));
-        assert!(matches!(report.error, Some(PipelineError::Panicked { .. })));
+        assert_matches!(report.error, Some(PipelineError::Panicked { .. }));
     });
 }

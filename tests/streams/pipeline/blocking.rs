@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
+use std::assert_matches;
 use std::error::Error;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Barrier, Mutex, mpsc};
@@ -42,7 +43,7 @@ async fn an_error_is_retried_but_a_panic_is_not<R: Runtime>(rt: R) {
     assert_eq!(outputs, [1]);
     assert_eq!(*calls.lock().unwrap(), [1, 1, 2]);
     let error = report.error.unwrap();
-    assert!(matches!(error, PipelineError::Panicked { .. }), "{error}");
+    assert_matches!(error, PipelineError::Panicked { .. });
     assert!(error.to_string().contains("a bug"), "{error}");
 }
 

@@ -1,5 +1,6 @@
 //! Error handling: retries, skipped items, dead letters, and errors that end a run.
 
+use std::assert_matches;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -118,7 +119,7 @@ async fn a_failed_setup_is_reported<R: Runtime>(rt: R) {
     assert_eq!(error.to_string(), "`Broken`: invalid `url`: , expected not empty");
     assert!(!error.is_retryable());
     let error = pipeline.open(&rt).await.expect_err("the call should fail");
-    assert!(matches!(error, PipelineError::Failed { .. }));
+    assert_matches!(error, PipelineError::Failed { .. });
     assert!(!pipeline.is_open());
 }
 
@@ -197,7 +198,7 @@ fn errors_that_panic_are_contained() {
         let report = pipeline_of_rude.run(&rt, stream::iter(0..4)).await;
         assert_conserved(&report);
         assert_eq!((report.failed, report.end), (1, RunEnd::Failed));
-        assert!(matches!(report.error, Some(PipelineError::Panicked { .. })));
+        assert_matches!(report.error, Some(PipelineError::Panicked { .. }));
 
         let clingy = async |_: u32| Err::<u32, _>(Clingy);
         let skips = pipeline::<String>().then(clingy).skip(|_| true).build().unwrap();

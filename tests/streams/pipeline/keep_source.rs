@@ -1,6 +1,5 @@
 //! Sources that own something that the stages need.
 
-
 use futures_util::future::join;
 use futures_util::{Stream, StreamExt, stream};
 use mtaio::pipeline::{BoxPipeline, Parallel, RunEnd, Stage, pipeline};

@@ -1,5 +1,6 @@
 //! With the default settings, a run that loses items or errors says so.
 
+use std::assert_matches;
 use std::future::pending;
 use std::sync::Arc;
 
@@ -66,7 +67,7 @@ async fn the_error_counts_the_items_behind_a_failure<R: Runtime>(rt: R) {
     let error = run().await.into_result().expect_err("item 3 should fail");
     let count = "(the run dropped 7 items in flight: see `finish_after_failure`)";
     assert_eq!(error.to_string(), format!("`charge`: declined {count}"));
-    assert!(matches!(error, PipelineError::Failed { dropped: 7, .. }));
+    assert_matches!(error, PipelineError::Failed { dropped: 7, .. });
     assert_eq!(error.into_std().to_string(), format!("stage `charge` failed {count}"));
 
     let (recorded, finished) = run().finish_after_failure().collect().await;
@@ -190,7 +191,7 @@ async fn a_drain_that_drops_items_is_an_error<R: Runtime>(rt: R) {
     let dropped = report.unprocessed;
     assert!(dropped >= 86, "{report:?}");
     let result = report.into_result();
-    assert!(matches!(result, Err(PipelineError::Incomplete(IncompleteRun::DrainTimedOut { .. }))));
+    assert_matches!(result, Err(PipelineError::Incomplete(IncompleteRun::DrainTimedOut { .. })));
     assert_eq!(
         result.flatten_err().expect_err("rows were dropped").to_string(),
         format!("the run is incomplete: the drain timed out, and dropped {dropped} of 100 items")

@@ -1,5 +1,6 @@
 //! Pipelines that several handlers share: set up for the first, closed after the last.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
@@ -125,7 +126,7 @@ fn without_a_runtime_there_is_no_setup() {
     for _ in 0..2 {
         let opened = futures_util::future::FutureExt::now_or_never(pipeline.open(&rt));
         let error = opened.expect("the call should return immediately").unwrap_err();
-        assert!(matches!(error, mtaio::pipeline::PipelineError::RuntimeGone), "{error}");
+        assert_matches!(error, mtaio::pipeline::PipelineError::RuntimeGone);
         assert!(!pipeline.is_open());
     }
 }
@@ -140,7 +141,7 @@ fn without_a_runtime_there_is_no_close() {
     });
     let closed = futures_util::future::FutureExt::now_or_never(opened.close());
     let error = closed.expect("the call should return immediately").unwrap_err();
-    assert!(matches!(error, mtaio::pipeline::PipelineError::RuntimeGone), "{error}");
+    assert_matches!(error, mtaio::pipeline::PipelineError::RuntimeGone);
 }
 
 /// Close errors go to the callers that await the close, not to later users.

@@ -1,5 +1,6 @@
 //! Only invalid items and panics are skipped or dead-lettered. An outage fails the item.
 
+use std::assert_matches;
 use std::io::{self, ErrorKind};
 
 use futures_util::stream;
@@ -58,10 +59,7 @@ fn assert_failed_with(report: RunReport<io::Error>, kind: ErrorKind) {
     assert_conserved(&report);
     assert_eq!(report.failed, 1);
     let error = report.into_result().expect_err("the run should fail");
-    assert!(
-        matches!(&error, PipelineError::Failed { error, .. } if error.kind() == kind),
-        "{error}"
-    );
+    assert_matches!(&error, PipelineError::Failed { error, .. } if error.kind() == kind);
 }
 
 async fn an_outage_ends_a_run_that_skips_invalid_items<R: Runtime>(rt: R) {

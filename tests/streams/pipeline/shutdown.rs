@@ -1,5 +1,6 @@
 //! `Opened::shutdown`: a shared guard drains its calls, and then leaves as `close` would.
 
+use std::assert_matches;
 use std::mem;
 use std::sync::Arc;
 
@@ -159,7 +160,7 @@ impl Model<'_> {
                 let gate = Gate::default();
                 let mut call = self.guard.process(gate.clone()).boxed();
                 if self.is_shut {
-                    assert!(matches!(call.now_or_never(), Some(Err(PipelineError::ShutDown))));
+                    assert_matches!(call.now_or_never(), Some(Err(PipelineError::ShutDown)));
                 } else {
                     assert!(poll_once(&mut call).await.is_pending());
                     self.calls.push((gate, call));
@@ -366,7 +367,7 @@ async fn process_many_counts_as_one_call<R: Runtime>(rt: R) {
     let (many, shutdown) = futures::join!(rows.process_many(1..=3), rows.shutdown());
     assert_eq!((text(many), text(shutdown)), (Ok(vec![1, 2, 3]), Ok(())));
     assert_eq!(writer.flushed.all(), [[1, 2, 3]]);
-    assert!(matches!(rows.process_many([4]).await, Err(PipelineError::ShutDown)));
+    assert_matches!(rows.process_many([4]).await, Err(PipelineError::ShutDown));
 }
 
 async fn other_guards_and_runs_continue<R: Runtime>(rt: R) {
@@ -392,7 +393,7 @@ async fn other_guards_and_runs_continue<R: Runtime>(rt: R) {
     // The pipeline can be opened again, but a guard stays shut down.
     let reopened = rows.pipeline().open(&rt).await.expect("`open` should succeed");
     assert_eq!(text(reopened.process(5).await), Ok(5));
-    assert!(matches!(rows.process(6).await, Err(PipelineError::ShutDown)));
+    assert_matches!(rows.process(6).await, Err(PipelineError::ShutDown));
     assert_eq!(text(rows.shutdown().await), Ok(()));
     assert_eq!(text(reopened.close().await), Err(DISK_FULL.to_owned()));
 }
@@ -547,6 +548,6 @@ fn close_does_not_wait_for_a_leaked_call() {
 #[test]
 fn without_a_runtime_a_shutdown_fails_once() {
     let rows = Sim::run(0, |rt| async move { Writer::new(&rt, Flush::Succeeds).open().await });
-    assert!(matches!(rows.shutdown().now_or_never(), Some(Err(PipelineError::RuntimeGone))));
-    assert!(matches!(rows.shutdown().now_or_never(), Some(Ok(()))));
+    assert_matches!(rows.shutdown().now_or_never(), Some(Err(PipelineError::RuntimeGone)));
+    assert_matches!(rows.shutdown().now_or_never(), Some(Ok(())));
 }

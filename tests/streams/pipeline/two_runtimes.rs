@@ -1,6 +1,5 @@
 //! A pipeline that outlives the runtime that set its stages up.
 
-
 use futures_util::stream;
 use mtaio::CancellationToken;
 use mtaio::pipeline::{Stage, pipeline};

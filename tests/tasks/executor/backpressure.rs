@@ -1,5 +1,6 @@
 //! Endless sources of work don't pile up in an executor.
 
+use std::assert_matches;
 use std::future::pending;
 
 use futures::future::select;
@@ -56,7 +57,7 @@ async fn a_shutdown_ends_the_wait_for_room<R: Runtime>(rt: R) {
     rt.yield_now().await;
 
     let first = select(waiting, Box::pin(executor.shutdown(Drain::complete()))).await;
-    assert!(matches!(first, futures::future::Either::Left((Ok(Err(RunError::Closed)), _))));
+    assert_matches!(first, futures::future::Either::Left((Ok(Err(RunError::Closed)), _)));
 }
 
 async fn mapping_an_endless_iterator_ends_at_the_first_error<R: Runtime>(rt: R) {
@@ -64,7 +65,7 @@ async fn mapping_an_endless_iterator_ends_at_the_first_error<R: Runtime>(rt: R) 
     for executor in [TaskExecutor::new(&rt).limit(4).expect("valid limit"), TaskExecutor::new(&rt)]
     {
         let error = executor.map(0.., fetch).await.expect_err("the call should fail");
-        assert!(matches!(error, GatherError::Failed { index: 100.., .. }), "{error:?}");
+        assert_matches!(error, GatherError::Failed { index: 100.., .. });
         assert!(executor.inline().map(0..u64::MAX, fetch).await.is_err());
 
         let mut pages = 0..1_500_u32;

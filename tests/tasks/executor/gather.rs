@@ -1,5 +1,6 @@
 //! `gather` and `map`, and how they collect results.
 
+use std::assert_matches;
 use std::future::pending;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -139,9 +140,9 @@ async fn a_panic_before_the_future_exists_fails_its_item<R: Runtime>(rt: R) {
         async move { n }
     };
     let settled = executor.map(0..3, callback).settle().await;
-    assert!(matches!(settled[..], [Ok(0), Err(RunError::Panicked(_)), Ok(2)]), "{settled:?}");
+    assert_matches!(settled[..], [Ok(0), Err(RunError::Panicked(_)), Ok(2)], "{settled:?}");
     let settled = executor.inline().map(0..3, callback).settle().await;
-    assert!(matches!(settled[..], [Ok(0), Err(RunError::Panicked(_)), Ok(2)]), "{settled:?}");
+    assert_matches!(settled[..], [Ok(0), Err(RunError::Panicked(_)), Ok(2)], "{settled:?}");
 }
 
 async fn settle_returns_every_outcome<R: Runtime>(rt: R) {
@@ -154,10 +155,10 @@ async fn settle_returns_every_outcome<R: Runtime>(rt: R) {
         .settle()
         .await;
     assert_eq!(settled.len(), 4);
-    assert!(matches!(settled[0], Ok(Ok(0))));
-    assert!(matches!(settled[1], Err(RunError::Panicked(_))));
-    assert!(matches!(settled[2], Ok(Err("two"))));
-    assert!(matches!(settled[3], Ok(Ok(3))));
+    assert_matches!(settled[0], Ok(Ok(0)));
+    assert_matches!(settled[1], Err(RunError::Panicked(_)));
+    assert_matches!(settled[2], Ok(Err("two")));
+    assert_matches!(settled[3], Ok(Ok(3)));
 }
 
 /// Drops a gather after its first poll, after its second, and so on to its end.

@@ -1,5 +1,6 @@
 //! The concurrency limit and its fairness.
 
+use std::assert_matches;
 use std::future::pending;
 use std::task::Poll;
 use std::time::Duration;
@@ -26,9 +27,9 @@ async fn inline_borrows_and_contains_panics<R: Runtime>(rt: R) {
     assert_eq!(borrowed.expect("the task should finish"), 2);
 
     let panicked = executor.inline().run(async { panic!("on purpose") }).await;
-    assert!(matches!(panicked, Err(RunError::Panicked(_))), "{panicked:?}");
+    assert_matches!(panicked, Err(RunError::Panicked(_)));
     let late = executor.inline().run(pending::<()>()).timeout(Duration::from_millis(2)).await;
-    assert!(matches!(late, Err(RunError::Elapsed(_))), "{late:?}");
+    assert_matches!(late, Err(RunError::Elapsed(_)));
     assert_eq!(executor.stats().started, 0, "no task should be spawned");
 }
 

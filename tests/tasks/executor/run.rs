@@ -1,5 +1,6 @@
 //! Running one future.
 
+use std::assert_matches;
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -76,7 +77,7 @@ async fn waiting_for_a_turn_counts_against_the_timeout<R: Runtime>(rt: R) {
     });
     eventually(&rt, "the first runs", || is_running.load(Ordering::SeqCst)).await;
     let second = executor.run(async {}).timeout(Duration::from_millis(5)).await;
-    assert!(matches!(second, Err(RunError::Elapsed(_))), "{second:?}");
+    assert_matches!(second, Err(RunError::Elapsed(_)));
     drop(first);
     executor.run(async {}).await.expect("the cancelled caller should leave the queue");
 }
@@ -97,7 +98,7 @@ async fn run_blocking_returns_its_value_and_contains_panics<R: Runtime>(rt: R) {
     let executor = TaskExecutor::new(&rt).limit(1).expect("valid limit");
     assert_eq!(executor.run_blocking(|| 6 * 7).await.expect("the task should finish"), 42);
     let panicked = executor.run_blocking(|| panic!("on purpose")).await;
-    assert!(matches!(panicked, Err(RunError::Panicked(_))), "{panicked:?}");
+    assert_matches!(panicked, Err(RunError::Panicked(_)));
     assert_eq!(executor.run_blocking(|| 1).await.expect("the permit should be released"), 1);
     eventually(&rt, "no job is left", || executor.stats().live == 0).await;
 }

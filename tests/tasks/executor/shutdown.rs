@@ -1,5 +1,6 @@
 //! How the tasks of an executor end.
 
+use std::assert_matches;
 use std::future::pending;
 use std::time::Duration;
 
@@ -30,7 +31,7 @@ async fn cancel_all_ends_running_and_waiting_tasks<R: Runtime>(rt: R) {
     let tasks: Vec<_> = (0..3).map(|_| executor.spawn(pending::<()>())).collect();
     assert_eq!(executor.cancel_all(), 3);
     for task in tasks {
-        assert!(matches!(task.await, Err(JoinError::Cancelled)));
+        assert_matches!(task.await, Err(JoinError::Cancelled));
     }
     assert_eq!(executor.run(async { 1 }).await.expect("the executor should accept work"), 1);
     let gather = executor.map(0..3_u32, async |_| {
@@ -41,10 +42,7 @@ async fn cancel_all_ends_running_and_waiting_tasks<R: Runtime>(rt: R) {
     assert!(poll_once(&mut gather).await.is_pending());
     executor.cancel_all();
     let error = gather.await.expect_err("should be cancelled");
-    assert!(
-        matches!(error, GatherError::Unfinished { index: 0, error: RunError::Cancelled }),
-        "{error:?}"
-    );
+    assert_matches!(error, GatherError::Unfinished { index: 0, error: RunError::Cancelled });
 }
 
 async fn a_detached_task_is_still_shut_down<R: Runtime>(rt: R) {
@@ -70,7 +68,7 @@ async fn dropping_the_last_clone_ends_everything<R: Runtime>(rt: R) {
     rt.yield_now().await;
     assert!(!task.is_finished(), "a clone should keep the executor running");
     drop(clone);
-    assert!(matches!(task.await, Err(JoinError::Cancelled)));
+    assert_matches!(task.await, Err(JoinError::Cancelled));
 }
 
 async fn shutdown_lets_tasks_finish<R: Runtime>(rt: R) {
@@ -134,13 +132,13 @@ async fn shutdown_takes_no_more_work<R: Runtime>(rt: R) {
     let executor = TaskExecutor::new(&rt).limit(1).expect("valid limit");
     drop(executor.shutdown(Drain::complete()).await);
     let ran = executor.run(async {}).await;
-    assert!(matches!(ran, Err(RunError::Closed)), "{ran:?}");
-    assert!(matches!(executor.spawn(async {}).await, Err(JoinError::Cancelled)));
+    assert_matches!(ran, Err(RunError::Closed));
+    assert_matches!(executor.spawn(async {}).await, Err(JoinError::Cancelled));
     let in_thread = executor.run_blocking(|| ()).await;
-    assert!(matches!(in_thread, Err(RunError::Closed)), "{in_thread:?}");
+    assert_matches!(in_thread, Err(RunError::Closed));
     let gathered = executor.map(0..3_u32, async |n| Ok::<_, String>(n)).await;
     let error = gathered.expect_err("the executor should reject new work");
-    assert!(matches!(error, GatherError::Unfinished { index: 0, error: RunError::Closed }));
+    assert_matches!(error, GatherError::Unfinished { index: 0, error: RunError::Closed });
     // Inline work is not affected, and every permit was released.
     assert_eq!(executor.inline().run(async { 1 }).await.expect("the task should finish"), 1);
 }
@@ -158,7 +156,7 @@ async fn shutdown_refuses_a_run_that_waits_for_a_permit<R: Runtime>(rt: R) {
     gate.open();
     first.await.expect("the task should run to completion");
     let refused = second.await;
-    assert!(matches!(refused, Err(RunError::Closed)), "{refused:?}");
+    assert_matches!(refused, Err(RunError::Closed));
     let report = shutdown.await;
     assert_eq!((report.finished, report.cancelled), (1, 0));
 }

@@ -1,5 +1,6 @@
 //! Acquiring a lease: exclusion, the order of waiters, and errors.
 
+use std::assert_matches;
 use std::sync::Arc;
 
 use futures::future::join_all;
@@ -36,7 +37,7 @@ async fn instances_take_turns<R: Runtime>(rt: R) {
     });
 
     for result in join_all(instances).await {
-        assert!(matches!(result, Ok(Ok(()))), "{result:?}");
+        assert_matches!(result, Ok(Ok(())));
     }
     assert_eq!(resource.uses(), 6);
 }
@@ -95,7 +96,7 @@ fn a_crashed_waiter_briefly_delays_acquire_but_not_try_acquire() {
         rt.advance(ms(1_500)).await;
         let start = rt.now();
         assert_eq!(lease.run(async |_| rt.now()).await.unwrap(), start);
-        assert!(matches!(waiter.await, Ok(Err(LeaseError::Server(_)))));
+        assert_matches!(waiter.await, Ok(Err(LeaseError::Server(_))));
     });
 }
 
@@ -108,7 +109,7 @@ fn a_waiter_leaves_the_queue_at_its_deadline() {
 
         let start = rt.now();
         let result = Deadline::after(&rt, ms(300)).attach(lease.acquire()).await;
-        assert!(matches!(result, Err(LeaseError::Server(NodeError::Elapsed(_)))), "{result:?}");
+        assert_matches!(result, Err(LeaseError::Server(NodeError::Elapsed(_))));
         assert_eq!(rt.now() - start, ms(300));
 
         rt.run_until_stalled().await;

@@ -1,5 +1,6 @@
 //! Holding a lease: renewal, loss and release.
 
+use std::assert_matches;
 use std::cell::Cell;
 use std::future::pending;
 
@@ -137,7 +138,7 @@ fn work_does_not_resume_after_a_stall_even_before_a_timer_fires() {
             stall.open();
             rt.advance(ms(1)).await;
         };
-        assert!(matches!(lease.run(work).await, Err(LeaseError::Lost)));
+        assert_matches!(lease.run(work).await, Err(LeaseError::Lost));
         assert_eq!(lease.stats().lost, 1);
     });
 }

@@ -1,6 +1,7 @@
 //! Several instances make random calls while their connections fail at random. The guarantees hold
 //! throughout, and every instance recovers.
 
+use std::assert_matches;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -79,7 +80,7 @@ async fn leases(rt: Sim, bug: Option<Bug>) -> u64 {
     for lease in &leases {
         let work = lease.run(async |fence| drop(resource.enter(fence)));
         let result = timeout(&rt, ms(1), work).await;
-        assert!(matches!(result, Ok(Ok(()))), "the lease should recover: {result:?}");
+        assert_matches!(result, Ok(Ok(())), "the lease should recover: {result:?}");
         assert!(lease.stats().is_reachable && !lease.stats().is_held, "{lease:?}");
     }
     leases.iter().map(|lease| lease.stats().lost).sum()
@@ -130,7 +131,7 @@ async fn claims(rt: Sim, bug: Option<Bug>) {
 
     settle(&rt).await;
     for (once, id) in instances.iter().zip(IDS) {
-        assert!(matches!(once.claim(id).await, Ok(Some(_))), "the claim should expire: {id}");
+        assert_matches!(once.claim(id).await, Ok(Some(_)), "the claim should expire: {id}");
     }
 }
 

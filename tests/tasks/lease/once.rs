@@ -1,5 +1,7 @@
 //! At-most-once work.
 
+use std::assert_matches;
+
 use mtaio::Runtime;
 use mtaio::cache::NodeError;
 use mtaio::lease::{LeaseError, Once};
@@ -51,10 +53,7 @@ fn a_failed_release_is_reported() {
         let claim = store.once().claim("monday").await.unwrap().unwrap();
 
         store.script(&[Mode::Rejects]);
-        assert!(matches!(
-            claim.release().await,
-            Err(LeaseError::Server(NodeError::Refused { .. }))
-        ));
+        assert_matches!(claim.release().await, Err(LeaseError::Server(NodeError::Refused { .. })));
         assert!(!claims(&store.once(), "monday").await);
     });
 }
@@ -80,7 +79,7 @@ fn an_id_of_more_than_256_bytes_is_rejected_without_a_request() {
         let longest = "é".repeat(128);
 
         let error = once.claim(&format!("{longest}x")).await.unwrap_err();
-        assert!(matches!(error, LeaseError::Server(NodeError::TooLarge { size: 257, limit: 256 })));
+        assert_matches!(error, LeaseError::Server(NodeError::TooLarge { size: 257, limit: 256 }));
         assert_eq!(store.sent(), []);
         assert!(claims(&once, &longest).await);
     });
@@ -107,7 +106,7 @@ fn after_a_timeout_an_id_is_claimed_only_if_the_request_arrived() {
 
             let start = rt.now();
             let error = once.claim("monday").await.unwrap_err();
-            assert!(matches!(error, LeaseError::Server(NodeError::Elapsed(_))), "{error:?}");
+            assert_matches!(error, LeaseError::Server(NodeError::Elapsed(_)));
             assert_eq!(rt.now() - start, ms(200));
             assert_eq!(claims(&once, "monday").await, is_free, "{mode:?}");
         });

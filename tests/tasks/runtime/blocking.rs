@@ -1,5 +1,6 @@
 //! Blocking jobs.
 
+use std::assert_matches;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 
@@ -60,7 +61,7 @@ async fn a_job_aborted_before_its_start_does_not_run<R: Runtime>(rt: R) {
     job.abort();
     assert!(!job.is_finished());
     busy.start(&rt);
-    assert!(matches!(job.await, Err(JoinError::Cancelled)));
+    assert_matches!(job.await, Err(JoinError::Cancelled));
     assert!(dropped(), "the task returned before the closure was dropped");
     assert!(!ran.load(Ordering::SeqCst));
 }
@@ -109,8 +110,8 @@ async fn a_job_that_the_runtime_drops_returns_runtime_gone<R: Runtime>(rt: R) {
     aborted.abort();
     drop(busy.take());
     assert!(dropped());
-    assert!(matches!(job.await, Err(JoinError::RuntimeGone)));
-    assert!(matches!(aborted.await, Err(JoinError::Cancelled)));
+    assert_matches!(job.await, Err(JoinError::RuntimeGone));
+    assert_matches!(aborted.await, Err(JoinError::Cancelled));
 }
 
 async fn a_panic_in_a_job_s_destructor_is_returned<R: Runtime>(rt: R) {

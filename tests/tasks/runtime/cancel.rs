@@ -1,5 +1,6 @@
 //! Dropping and aborting tasks.
 
+use std::assert_matches;
 use std::future::pending;
 use std::sync::{Arc, Mutex};
 
@@ -41,7 +42,7 @@ async fn aborting_twice_is_harmless<R: Runtime>(rt: R) {
     task.abort();
     handle.abort();
     let error = task.await.expect_err("the task should fail");
-    assert!(matches!(error, JoinError::Cancelled), "{error:?}");
+    assert_matches!(error, JoinError::Cancelled);
     assert!(error.is_cancelled() && !error.is_panicked() && !error.is_runtime_gone());
     handle.abort();
     assert!(handle.is_finished());

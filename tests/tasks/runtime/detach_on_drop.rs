@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
+use std::assert_matches;
 use std::future::pending;
 
 use mtaio::TaskExecutor;
@@ -24,7 +25,7 @@ async fn a_caller_that_stays_gets_the_result<R: Runtime>(rt: R) {
     assert_eq!(rt.spawn(async { 7 }).detach_on_drop().await.unwrap(), 7);
 
     let broken = rt.spawn(async { panic!("on purpose") }).detach_on_drop();
-    assert!(matches!(broken.await, Err(JoinError::Panicked(_))));
+    assert_matches!(broken.await, Err(JoinError::Panicked(_)));
 }
 
 async fn the_task_finishes_after_its_caller_has_left<R: Runtime>(rt: R) {
@@ -58,7 +59,7 @@ async fn an_abort_handle_still_cancels_the_task<R: Runtime>(rt: R) {
     let handle = task.abort_handle();
     let waiting = task.detach_on_drop();
     handle.abort();
-    assert!(matches!(waiting.await, Err(JoinError::Cancelled)));
+    assert_matches!(waiting.await, Err(JoinError::Cancelled));
 }
 
 async fn an_executor_still_cancels_the_task_at_shutdown<R: Runtime>(rt: R) {
@@ -70,7 +71,7 @@ async fn an_executor_still_cancels_the_task_at_shutdown<R: Runtime>(rt: R) {
 #[test]
 fn the_wait_ends_when_the_runtime_is_gone() {
     let task = TokioCurrentThread::run(async |rt| rt.spawn(pending::<()>()));
-    assert!(matches!(block_on(task.detach_on_drop()), Err(JoinError::RuntimeGone)));
+    assert_matches!(block_on(task.detach_on_drop()), Err(JoinError::RuntimeGone));
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Task handles after the shutdown of the runtime. The conformance suite checks that all runtimes
 //! shut down in the same way.
 
+use std::assert_matches;
 use std::future::pending;
 
 use mtaio_runtime::{JoinError, RuntimeExt};
@@ -18,7 +19,7 @@ fn tasks_can_be_dropped_detached_and_aborted<H: Host>() {
     detached.detach();
     aborted.abort();
     let error = block_on(aborted).expect_err("the task should fail");
-    assert!(matches!(error, JoinError::RuntimeGone), "expected `RuntimeGone`, got {error:?}");
+    assert_matches!(error, JoinError::RuntimeGone, "expected `RuntimeGone`, got {error:?}");
     assert!(error.is_runtime_gone() && !error.is_cancelled() && !error.is_panicked());
 }
 

@@ -1,5 +1,6 @@
 //! After errors and panics every resource is closed, and every failure is reported.
 
+use std::assert_matches;
 use std::error::Error as _;
 use std::mem;
 use std::panic::AssertUnwindSafe;
@@ -44,7 +45,7 @@ async fn every_close_is_tried<R: Runtime>(rt: R) {
         "done"
     });
     let outcome = outcome.await;
-    assert!(matches!(outcome.body, Ok("done")));
+    assert_matches!(outcome.body, Ok("done"));
     assert_eq!(told(&outcome), ["c: c refuses", "b: it panicked: b breaks"]);
     assert_eq!(journal.lines(), ["close d", "fail c", "drop b", "close a"]);
     let [c, b] = &outcome.close_errors[..] else { panic!("expected two close errors") };
@@ -58,7 +59,7 @@ async fn every_close_is_tried<R: Runtime>(rt: R) {
     let error = outcome.into_value().expect_err("closing should fail");
     assert_eq!(error.to_string(), all);
     assert_eq!(error.close_errors().len(), 2);
-    assert!(matches!(error, ScopeError::NotClosed(_)));
+    assert_matches!(error, ScopeError::NotClosed(_));
 }
 
 async fn a_panic_of_the_body_is_contained<R: Runtime>(rt: R) {
@@ -78,7 +79,7 @@ async fn a_panic_of_the_body_is_contained<R: Runtime>(rt: R) {
     let text = "the body panicked: of the body; then `b` did not close: b refuses";
     assert_eq!(error.to_string(), text);
     assert_eq!(error.close_errors().len(), 1);
-    assert!(matches!(error, ScopeError::Panicked { .. }));
+    assert_matches!(error, ScopeError::Panicked { .. });
 }
 
 async fn a_panic_of_the_body_can_be_resumed<R: Runtime>(rt: R) {
@@ -220,5 +221,5 @@ async fn all_errors_convert_into_the_umbrella_error<R: Runtime>(rt: R) {
     let error = error.into_failed().expect("the body should fail");
     assert!(find_cause::<CloseErrors>(&error).is_some(), "{error:?}");
     let error = plain(&rt).await.expect_err("closing should fail");
-    assert!(matches!(find_cause(&error), Some(ScopeError::<Error>::NotClosed(_))), "{error:?}");
+    assert_matches!(find_cause(&error), Some(ScopeError::<Error>::NotClosed(_)), "{error:?}");
 }

@@ -1,5 +1,6 @@
 //! Inner scopes close before outer ones, and a cancelled close can be repeated.
 
+use std::assert_matches;
 use std::future::pending;
 
 use mtaio::time::timeout;
@@ -59,7 +60,7 @@ async fn an_inner_scope_that_hangs_only_uses_its_share_of_the_time<R: Runtime>(r
     drop(holding(&rt, &journal, "transaction", 500).run_in(&outer, async |_| ()));
 
     let errors = outer.close().await.expect_err("should time out");
-    assert!(matches!(errors.as_slice(), [error] if error.is_timed_out()), "{errors}");
+    assert_matches!(errors.as_slice(), [error] if error.is_timed_out(), "{errors}");
     rt.sleep(ms(500)).await;
     assert_eq!(journal.lines(), ["connection", "transaction"]);
 }

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
+use std::assert_matches;
 use std::future::{pending, ready};
 use std::io;
 use std::sync::mpsc;
@@ -259,7 +260,7 @@ fn an_opening_whose_runtime_is_gone_is_reported() {
 
     let errors = reports.try_recv().unwrap().close_errors;
     assert_eq!(errors.len(), 1);
-    assert!(matches!(errors[0].failure(), CloseFailure::RuntimeGone));
+    assert_matches!(errors[0].failure(), CloseFailure::RuntimeGone);
 }
 
 #[test]

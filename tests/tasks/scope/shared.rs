@@ -1,5 +1,6 @@
 //! A scope that several tasks share, and that one of them closes at any time.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -63,7 +64,7 @@ async fn a_resource_in_use_stays_in_a_shared_scope<R: Runtime>(rt: R) {
     let noting = journal.clone();
     let used = scope.add_with("used", 7, async move |_| noting.note("used"));
     let errors = scope.close_all().await.expect_err("closing should fail");
-    assert!(matches!(errors.as_slice()[0].failure(), CloseFailure::InUse), "{errors}");
+    assert_matches!(errors.as_slice()[0].failure(), CloseFailure::InUse, "{errors}");
     assert!(errors.is_retryable() && errors.as_slice().len() == 1);
     assert_eq!((*used, scope.len()), (7, 1));
     drop(used);

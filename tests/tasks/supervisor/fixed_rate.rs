@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
+use std::assert_matches;
 use std::future::{pending, ready};
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -162,7 +163,7 @@ async fn a_deadline_ends_the_wait_but_not_the_run<R: Runtime>(rt: R) {
     let request = async { on_demand(&rt, &tasks, job).run_now().await };
 
     let error = Deadline::after(&rt, ms(10)).attach(request).await.unwrap_err();
-    assert!(matches!(error, TriggerError::Elapsed(_)));
+    assert_matches!(error, TriggerError::Elapsed(_));
     assert!(is_timed_out(&error) && !error.is_retryable());
     rt.sleep(ms(41)).await;
     assert!(finished.is_open());
@@ -337,7 +338,7 @@ async fn a_shutdown_finishes_the_current_run_and_rejects_the_next<R: Runtime>(rt
     assert!(poll_once(&mut next).await.is_pending());
 
     stop.cancel();
-    assert!(matches!(next.await, Err(TriggerError::ShutDown)));
+    assert_matches!(next.await, Err(TriggerError::ShutDown));
     assert!(poll_once(&mut current).await.is_pending());
     may_end.open();
     current.await.unwrap();
@@ -358,8 +359,8 @@ async fn a_run_that_is_cancelled_is_cut_off<R: Runtime>(rt: R) {
         } else {
             tasks.shutdown(Duration::ZERO).await.unwrap_err();
         }
-        assert!(matches!(current.await, Err(TriggerError::CutOff)));
-        assert!(matches!(trigger.run_now().await, Err(TriggerError::ShutDown)));
+        assert_matches!(current.await, Err(TriggerError::CutOff));
+        assert_matches!(trigger.run_now().await, Err(TriggerError::ShutDown));
     }
 }
 
@@ -367,7 +368,7 @@ async fn a_task_that_is_spawned_during_the_shutdown_never_runs<R: Runtime>(rt: R
     let tasks = supervisor(&rt);
     tasks.shutdown(LONG).await.unwrap();
     let (trigger, began, _) = gated(&rt, &tasks);
-    assert!(matches!(trigger.run_now().await, Err(TriggerError::ShutDown)));
+    assert_matches!(trigger.run_now().await, Err(TriggerError::ShutDown));
     assert!(!began.is_open());
 }
 
@@ -380,6 +381,6 @@ fn a_request_fails_once_the_runtime_is_gone() {
     });
     let later = on_demand(&rt, &tasks, pending::<io::Result<()>>);
     for trigger in [earlier, later] {
-        assert!(matches!(block_on(trigger.run_now()), Err(TriggerError::ShutDown)));
+        assert_matches!(block_on(trigger.run_now()), Err(TriggerError::ShutDown));
     }
 }

@@ -2,6 +2,7 @@
 
 #![allow(clippy::expect_used, clippy::unwrap_used, missing_docs, reason = "a test may fail")]
 
+use std::assert_matches;
 use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -108,7 +109,7 @@ async fn a_task_that_fails_too_often_stops_the_service<R: Runtime>(rt: R) {
     let failed = tasks.run_until(std::future::pending::<()>(), LONG).await.unwrap_err();
     let message = "task `importer` was given up after 2 restarts: it failed: disk full";
     assert_eq!(failed.to_string(), message);
-    assert!(matches!(failed.reason(), EndReason::Failed(_)));
+    assert_matches!(failed.reason(), EndReason::Failed(_));
     assert!(std::error::Error::source(&failed).is_some());
     let ends = std::mem::take(&mut *ends.lock().unwrap());
     let reason = || String::from("it failed: disk full");

@@ -1,5 +1,6 @@
 //! Deadlines on every runtime: what inherits them, when waits end, and the errors they return.
 
+use std::assert_matches;
 use std::future::{pending, ready};
 use std::pin::pin;
 use std::time::Duration;
@@ -193,7 +194,7 @@ async fn a_passed_deadline_ends_only_pending_futures<R: Runtime>(rt: R) {
         let start = rt.now();
         passed.run(&rt, pending::<()>()).await.expect_err("should time out");
         let slept = passed.run(&rt, async { sleep(&rt, HOUR).await }).await;
-        assert!(matches!(slept, Ok(Err(_)) | Err(_)), "{slept:?}");
+        assert_matches!(slept, Ok(Err(_)) | Err(_));
         assert!(rt.now() - start < LONG);
     }
 }
@@ -256,7 +257,7 @@ async fn each_nested_scope_makes_one_timer<R: Runtime>(rt: R) {
 async fn an_owned_scope_can_be_spawned<R: Runtime>(rt: R) {
     let deadline = Deadline::after(&rt, ms(5)).named("own");
     let late = rt.spawn(deadline.run(&rt, pending::<()>()).into_owned());
-    assert!(matches!(late.await, Ok(Err(elapsed)) if elapsed.limit() == ms(5)));
+    assert_matches!(late.await, Ok(Err(elapsed)) if elapsed.limit() == ms(5));
     let inherits = Ambient::current()
         .with_named_deadline(rt.now() + ms(3), Some("given"))
         .enter(|| rt.spawn(until_deadline(&rt, pending::<()>()).into_owned()));

@@ -1,5 +1,6 @@
 //! Timeouts on every runtime.
 
+use std::assert_matches;
 use std::future::{pending, ready};
 use std::pin::pin;
 use std::task::Poll;
@@ -137,7 +138,7 @@ async fn the_future_inside_is_woken<R: Runtime>(rt: R) {
     let task = rt.spawn(async move { timeout(&inner, HOUR, passing.passed()).await });
     rt.sleep(ms(3)).await;
     gate.open();
-    assert!(matches!(task.await, Ok(Ok(()))));
+    assert_matches!(task.await, Ok(Ok(())));
 }
 
 async fn dropping_it_drops_the_future_and_the_timer<R: Runtime>(rt: R) {
@@ -180,8 +181,8 @@ async fn an_owned_timeout_can_be_spawned<R: Runtime>(rt: R) {
 
     let quick = rt.spawn(bounded(rt.clone(), ready(42)));
     let slow = rt.spawn(bounded(rt.clone(), pending::<()>()));
-    assert!(matches!(quick.await, Ok(Ok(42))));
-    assert!(matches!(slow.await, Ok(Err(elapsed)) if elapsed.limit() == ms(5)));
+    assert_matches!(quick.await, Ok(Ok(42)));
+    assert_matches!(slow.await, Ok(Err(elapsed)) if elapsed.limit() == ms(5));
 }
 
 async fn an_owned_timeout_keeps_its_limit_and_its_timer<R: Runtime>(rt: R) {
@@ -203,7 +204,7 @@ async fn a_timeout_moves_from_task_to_task<R: Runtime>(rt: R) {
     let mut late = Box::pin(timeout(&rt, ms(20), pending::<()>()).into_owned());
     assert!(poll_once(&mut late).await.is_pending());
     let moved = rt.spawn(late);
-    assert!(matches!(moved.await, Ok(Err(_))), "the task that polled last should be woken");
+    assert_matches!(moved.await, Ok(Err(_)), "the task that polled last should be woken");
     assert!(rt.now() - start >= ms(20));
 }
 

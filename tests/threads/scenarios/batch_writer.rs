@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -45,7 +46,7 @@ fn a_put_during_a_shutdown_is_written_or_rejected() {
         let (put, (result, sum)) =
             race!(writer.put(2).await, (writer.shutdown(NEVER).await, sink.sum()));
         result?;
-        assert!(matches!((put, sum), (Ok(()), 3) | (Err(PutError::Closed(2)), 1)));
+        assert_matches!((put, sum), (Ok(()), 3) | (Err(PutError::Closed(2)), 1));
         Ok(())
     });
 }
@@ -92,7 +93,7 @@ fn a_write_during_a_shutdown_is_written_or_rejected() {
         let (written, result) = race!(writer.write(2, NEVER).await, writer.shutdown(NEVER).await);
         result?;
         let outcome = (written.map_err(|error| error.was_sent()), sink.sum());
-        assert!(matches!(outcome, (Ok(()), 3) | (Err(false), 1)));
+        assert_matches!(outcome, (Ok(()), 3) | (Err(false), 1));
         Ok(())
     });
 }
@@ -107,7 +108,7 @@ fn a_cancelled_write_is_written_or_withdrawn_and_passes_its_room_on() {
             race!(writer.write(1, NEVER).now_or_never(), writer.write(2, NEVER).await);
         written?;
         writer.shutdown(NEVER).await?;
-        assert!(matches!((sink.sum(), writer.stats().rejected), (3, 0) | (2, 1)));
+        assert_matches!((sink.sum(), writer.stats().rejected), (3, 0) | (2, 1));
         Ok(())
     });
 }

@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::SystemTime;
@@ -56,7 +57,7 @@ fn a_put_during_a_shutdown_is_saved_or_rejected() {
         let (put, (unsaved, stored)) =
             race!(autosave.put(7, 1), (autosave.shutdown(NEVER).await, row.get()));
         assert_eq!(unsaved, []);
-        assert!(matches!((put, stored), (Ok(()), 1) | (Err(DebouncerError::ShutDown(1)), 0)));
+        assert_matches!((put, stored), (Ok(()), 1) | (Err(DebouncerError::ShutDown(1)), 0));
         Ok(())
     });
 }
@@ -70,7 +71,7 @@ fn no_save_follows_a_removal() {
 
         race!(assert!(autosave.flush(NEVER).await.is_empty()), {
             let removed = autosave.remove(&7).await;
-            assert!(matches!((removed, row.delete()), (Some(1), 0) | (None, 1)));
+            assert_matches!((removed, row.delete()), (Some(1), 0) | (None, 1));
         });
         assert_eq!(autosave.shutdown(NEVER).await, []);
         assert_eq!(row.get(), 0);
@@ -102,7 +103,7 @@ fn flushing_a_key_waits_for_its_own_value() {
         // The flush may not cover this put, and must end although the key stays unsaved.
         let (stored, put) =
             race!(autosave.flush_key(&7, NEVER).await.then(|| row.get()), autosave.put(7, 2));
-        assert!(matches!((stored, put), (Some(1 | 2), Ok(()))));
+        assert_matches!((stored, put), (Some(1 | 2), Ok(())));
 
         assert!(autosave.flush_key(&7, NEVER).await);
         assert_eq!(row.get(), 2);

@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::future::pending;
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -110,7 +111,7 @@ fn losing_the_lease_cancels_the_work() {
         store.take_over();
 
         let (result, ()) = race!(held.run(pending::<()>()).await, held.lost().cancelled().await);
-        assert!(matches!(result, Err(LeaseError::Lost)));
+        assert_matches!(result, Err(LeaseError::Lost));
         assert_eq!((lease.stats().lost, lease.stats().is_held), (1, false));
         Ok(())
     });

@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use futures_util::StreamExt;
 use mtaio::observable::{Observable, ObservableMap};
 use mtaio_threads::{check, on_threads, race};
@@ -42,7 +44,7 @@ fn clear_removes_all_of_a_transaction_or_nothing() {
         transaction.insert("host", 1).insert("port", 1);
 
         race!(transaction.commit(), map.clear());
-        assert!(matches!(map.len(), 0 | 2), "half of the transaction is left: {map:?}");
+        assert_matches!(map.len(), 0 | 2, "half of the transaction is left: {map:?}");
         Ok(())
     });
 }

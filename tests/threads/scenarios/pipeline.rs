@@ -1,3 +1,5 @@
+use std::assert_matches;
+
 use futures_util::stream;
 use mtaio::pipeline::{PipelineError, Stage, pipeline};
 use mtaio_threads::{Counter, check, on_threads, race};
@@ -60,7 +62,7 @@ fn calls_racing_with_a_shutdown_finish_first_or_are_rejected() {
         let opened = pipeline.open(&rt).await.map_err(String::from)?;
         let call = async |item| match opened.process(item).await {
             Ok(out) => assert_eq!(out, item),
-            Err(error) => assert!(matches!(error, PipelineError::ShutDown), "{error}"),
+            Err(error) => assert_matches!(error, PipelineError::ShutDown),
         };
 
         race!(call(1).await, call(2).await, {

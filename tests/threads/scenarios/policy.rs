@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::future::ready;
 use std::io;
 use std::sync::Arc;
@@ -49,7 +50,7 @@ fn a_call_gets_the_first_or_the_new_settings_and_a_later_one_the_new() {
             policy.apply(&settings(3)).unwrap();
             count_attempts().await
         });
-        assert!(matches!(during, 1 | 3), "{during} attempts");
+        assert_matches!(during, 1 | 3, "{during} attempts");
         assert_eq!(after, 3);
         Ok(())
     });

@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::future::pending;
 
 use mtaio::supervisor::{Supervisor, Trigger, TriggerError};
@@ -55,7 +56,7 @@ fn a_trigger_reports_a_shutdown_only_if_its_run_never_begins() {
         let (result, ()) = race!(trigger.run_now().await, stop.cancel());
         supervisor.shutdown(NEVER).await?;
         let outcome = (result, runs.get());
-        assert!(matches!(outcome, (Ok(()), 1) | (Err(TriggerError::ShutDown), 0)), "{outcome:?}");
+        assert_matches!(outcome, (Ok(()), 1) | (Err(TriggerError::ShutDown), 0));
         Ok(())
     });
 }

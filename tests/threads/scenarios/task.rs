@@ -1,3 +1,4 @@
+use std::assert_matches;
 use std::future::pending;
 use std::sync::Arc;
 
@@ -19,7 +20,7 @@ fn a_task_is_dropped_before_its_result_is_published() {
                 Some(result) => result,
                 None => task.await,
             };
-            assert!(matches!(result, Ok(()) | Err(JoinError::Cancelled)));
+            assert_matches!(result, Ok(()) | Err(JoinError::Cancelled));
             assert_eq!(Arc::strong_count(&resource), 1);
         });
         Ok(())
@@ -33,7 +34,7 @@ fn an_abort_ends_a_task_that_is_starting() {
 
         let task = rt.spawn(pending::<()>());
         task.abort();
-        assert!(matches!(task.await, Err(JoinError::Cancelled)));
+        assert_matches!(task.await, Err(JoinError::Cancelled));
         Ok(())
     });
 }

@@ -1,5 +1,6 @@
 //! Cached results.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use mtaio::{RuntimeExt, TaskExecutor};
@@ -61,7 +62,7 @@ fn an_expired_answer_is_returned_if_the_service_fails() {
             assert!(service.requests() > 1, "the service should be tried before the stale value");
             rt.sleep(MINUTE * 10).await;
             let error = directory.seats("N55").await.unwrap_err();
-            assert!(matches!(error, DirectoryError::Unanswered { .. }), "{error}");
+            assert_matches!(error, DirectoryError::Unanswered { .. });
         },
     );
 }
@@ -85,7 +86,7 @@ fn a_change_is_cached_immediately() {
             assert_eq!((service.requests(), directory.stats().cache.len), (3, 1));
 
             let error = directory.set_seats("N55", 61).await.unwrap_err();
-            assert!(matches!(error, DirectoryError::Unchanged { .. }), "{error}");
+            assert_matches!(error, DirectoryError::Unchanged { .. });
             assert_eq!(
                 directory.seats("N55").await.unwrap(),
                 Some(55),

@@ -8,6 +8,7 @@ mod network;
 mod service;
 mod shutdown;
 
+use std::assert_matches;
 use std::time::Duration;
 
 use mtaio::{Retryable, Runtime, RuntimeExt};
@@ -179,7 +180,7 @@ fn an_invalid_number_is_an_error_without_a_request() {
         async |_, service, directory| {
             for tailnum in ["", "N1/../admin", "N1 HTTP/1.1\r\n", "N12345678"] {
                 let error = directory.seats(tailnum).await.unwrap_err();
-                assert!(matches!(&error, DirectoryError::Tailnum(told) if told == tailnum));
+                assert_matches!(&error, DirectoryError::Tailnum(told) if told == tailnum);
             }
             assert_eq!(service.connections(), 0);
         },

@@ -1,5 +1,6 @@
 //! Shutting the client down, directly and through a scope.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use mtaio::scope::CloseFailure;
@@ -25,7 +26,7 @@ fn a_shutdown_waits_for_calls_in_flight() {
             let closing = rt.spawn(async move { closing.shutdown(SECOND * 5).await });
             rt.sleep(Duration::from_millis(1)).await;
             let late = directory.seats("N56").await;
-            assert!(matches!(late, Err(DirectoryError::Closed)), "{late:?}");
+            assert_matches!(late, Err(DirectoryError::Closed));
             assert!(!question.is_finished(), "the call should still be in flight");
 
             closing.await.unwrap().unwrap();
@@ -33,8 +34,8 @@ fn a_shutdown_waits_for_calls_in_flight() {
             assert_eq!(question.await.unwrap().unwrap(), Some(55));
             assert!(service.requests() == 4 && directory.stats().idle_connections == 0);
 
-            assert!(matches!(directory.seats("N55").await, Err(DirectoryError::Closed)));
-            assert!(matches!(directory.set_seats("N55", 1).await, Err(DirectoryError::Closed)));
+            assert_matches!(directory.seats("N55").await, Err(DirectoryError::Closed));
+            assert_matches!(directory.set_seats("N55", 1).await, Err(DirectoryError::Closed));
             rt.sleep(SECOND).await;
             assert_eq!(service.open(), 0, "all connections should be closed");
             assert_eq!(
@@ -64,7 +65,7 @@ fn calls_that_exceed_the_limit_are_cancelled() {
             let cut = directory.shutdown(SECOND / 4).await;
             assert_eq!(cut, Err(CutOff { calls: 10 }));
             for question in questions {
-                assert!(matches!(question.await.unwrap(), Err(DirectoryError::Closed)));
+                assert_matches!(question.await.unwrap(), Err(DirectoryError::Closed));
             }
             rt.sleep(SECOND).await;
             assert_eq!(service.open(), 0);
@@ -84,7 +85,7 @@ fn a_scope_shuts_the_client_down() {
                 })
                 .await;
             assert_eq!(outcome.into_value().unwrap(), Some(55));
-            assert!(matches!(directory.seats("N55").await, Err(DirectoryError::Closed)));
+            assert_matches!(directory.seats("N55").await, Err(DirectoryError::Closed));
         },
     );
     simulated(

@@ -1,5 +1,6 @@
 //! Each test calls a route, asserts what it pushed, and drains the jobs.
 
+use std::assert_matches;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
@@ -166,7 +167,7 @@ fn a_broadcast_to_an_invalid_customer_is_not_retried() {
     simulate(async |app, _| {
         assert_eq!(app.post_broadcast("sale", &[""]).await, 202);
         let error = app.drain().await.unwrap_err();
-        assert!(matches!(error, DrainError::Failed { kind: "broadcasts", .. }), "{error}");
+        assert_matches!(error, DrainError::Failed { kind: "broadcasts", .. });
         assert_eq!(app.hooks.jobs.queue::<Broadcast>().unwrap().counts().await.unwrap().dead, 1);
     });
 }

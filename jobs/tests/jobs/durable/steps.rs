@@ -1,5 +1,7 @@
 //! Durable steps, sleeps and the cursor.
 
+use std::assert_matches;
+
 use anyhow::{bail, ensure};
 use futures_util::FutureExt;
 use futures_util::future::{select, try_join, try_join_all};
@@ -211,7 +213,7 @@ fn an_attempt_that_lost_its_job_cannot_store_a_step_or_carry_on() {
         let (stale, receipt) = queue.take().await?.unwrap();
         drop(receipt);
         let (current, _receipt) = queue.take().await?.unwrap();
-        assert!(matches!(stale.checkpoint(&1).await, Err(JobError::AttemptOver)));
+        assert_matches!(stale.checkpoint(&1).await, Err(JobError::AttemptOver));
         assert!(stale.is_cancelled() && !current.is_cancelled());
         assert_eq!(queue.status("b").await?.cursor_json, None);
         Ok(())

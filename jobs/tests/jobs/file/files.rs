@@ -1,5 +1,6 @@
 //! The file store's locking, permissions and error handling.
 
+use std::assert_matches;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -37,7 +38,7 @@ async fn jobs_are_there_after_a_restart<R: Runtime>(rt: R) {
     let queue = builder("tests").build(&rt, FileStore::open(folder.file()).unwrap()).unwrap();
     push(&queue, &["a", "b"]).await;
     let in_use = FileStore::open(folder.file()).unwrap_err();
-    assert!(matches!(in_use, StoreError::InUse { .. }), "{in_use}");
+    assert_matches!(in_use, StoreError::InUse { .. });
     drop(queue);
     let queue = builder("tests").build(&rt, FileStore::open(folder.file()).unwrap()).unwrap();
     assert_eq!(run_calls(&queue, 2, 2, async |_| Ok(())).await.succeeded, 2);
@@ -105,11 +106,11 @@ fn a_dangling_symlink_creates_its_target() {
     assert!(folder.file().is_symlink());
     assert!(folder.0.join("data/real.db.reserve").is_file());
     let target = FileStore::open(folder.0.join("data/real.db"));
-    assert!(matches!(target, Err(StoreError::InUse { .. })));
+    assert_matches!(target, Err(StoreError::InUse { .. }));
 
     let cycle = folder.0.join("cycle");
     symlink(&cycle, &cycle).unwrap();
-    assert!(matches!(FileStore::open(&cycle), Err(StoreError::File { .. })));
+    assert_matches!(FileStore::open(&cycle), Err(StoreError::File { .. }));
 }
 
 /// The files are left unchanged.
@@ -157,7 +158,7 @@ fn a_flipped_bit_in_the_header_loses_no_job() {
                     assert_eq!(queue.counts().await.unwrap().waiting, 2, "byte {at}");
                 }
                 Err(error) => {
-                    assert!(matches!(error, StoreError::Damaged { .. }), "byte {at}: {error}");
+                    assert_matches!(error, StoreError::Damaged { .. }, "byte {at}: {error}");
                     assert!(fs::read(folder.file()).unwrap() == damaged, "byte {at}: changed");
                 }
             }
@@ -199,11 +200,11 @@ fn a_store_and_both_kinds_of_lock_exclude_each_other() {
 
     let store = FileStore::open(folder.file()).unwrap();
     let file = fs::File::open(folder.file()).unwrap();
-    assert!(matches!(file.try_lock(), Err(fs::TryLockError::WouldBlock)));
+    assert_matches!(file.try_lock(), Err(fs::TryLockError::WouldBlock));
     // On Windows, redb waits for a whole-file lock instead of failing.
     if cfg!(not(windows)) {
         let database = redb::Database::open(folder.file());
-        assert!(matches!(database, Err(redb::DatabaseError::DatabaseAlreadyOpen)));
+        assert_matches!(database, Err(redb::DatabaseError::DatabaseAlreadyOpen));
     }
     drop(store);
 
@@ -248,7 +249,7 @@ fn calls_that_wait_are_limited() {
         let queue: JobQueue<String> = builder("tests").build(&rt, store.clone()).unwrap();
         push(&queue, &["a"]).await;
         let refused = (0..10_001).filter_map(|_| queue.counts().now_or_never()).collect::<Vec<_>>();
-        assert!(matches!(*refused, [Err(StoreError::Unavailable { .. })]), "{refused:?}");
+        assert_matches!(*refused, [Err(StoreError::Unavailable { .. })], "{refused:?}");
         assert_eq!(store.take(&store.info(), Vec::new(), 1).await.unwrap().jobs.len(), 1);
         assert_eq!(queue.counts().await.unwrap().running, 1);
     });

@@ -1,5 +1,6 @@
 //! A full disk rejects pushes, lets jobs finish, and accepts pushes again once they have.
 
+use std::assert_matches;
 use std::fs;
 use std::io::Write;
 use std::path::PathBuf;
@@ -57,8 +58,9 @@ impl Disk {
 
     #[track_caller]
     fn assert_locked(&self) {
-        assert!(
-            matches!(self.open(), Err(StoreError::InUse { .. })),
+        assert_matches!(
+            self.open(),
+            Err(StoreError::InUse { .. }),
             "the file should still be locked"
         );
     }

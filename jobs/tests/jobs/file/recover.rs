@@ -1,5 +1,6 @@
 //! The readable jobs of a damaged file are copied into a new one.
 
+use std::assert_matches;
 use std::collections::BTreeMap;
 use std::fs;
 use std::sync::Mutex;
@@ -100,8 +101,9 @@ async fn recover<R: Runtime>(
     // Otherwise nobody would know that there is something to recover.
     if recovered.lost != Some(0) || !recovered.unchecked.is_empty() {
         let opened = FileStore::open(folder.file());
-        assert!(
-            matches!(opened, Err(StoreError::Damaged { .. })),
+        assert_matches!(
+            opened,
+            Err(StoreError::Damaged { .. }),
             "{how}: the file should be reported as damaged"
         );
     }
@@ -240,7 +242,7 @@ fn nothing_is_recovered_from_or_into_another_file() {
     mtaio_tokio::block_on(async |rt| {
         let new = folder.file().with_file_name("new.db");
         let refused = || FileStore::recover(&rt, folder.file(), &new).unwrap_err();
-        assert!(matches!(refused(), StoreError::File { .. }), "a missing file should be an error");
+        assert_matches!(refused(), StoreError::File { .. }, "a missing file should be an error");
         fs::write(folder.file(), "my notes".repeat(10_000)).unwrap();
         assert_eq!(
             refused().to_string(),
@@ -252,7 +254,7 @@ fn nothing_is_recovered_from_or_into_another_file() {
         assert!(refusal.contains("new.db") && refusal.contains("exists"), "{refusal}");
         fs::remove_file(folder.file()).unwrap();
         let _open = FileStore::open(folder.file()).unwrap();
-        assert!(matches!(refused(), StoreError::InUse { .. }));
+        assert_matches!(refused(), StoreError::InUse { .. });
     })
     .unwrap();
 }

@@ -1,5 +1,6 @@
 //! The formats of a file: format 1 is read and raised, and recovery keeps all that format 2 stores.
 
+use std::assert_matches;
 use std::fs;
 use std::path::Path;
 
@@ -123,7 +124,7 @@ fn a_newer_format_is_neither_opened_nor_recovered() {
         let recovered =
             FileStore::recover(&rt, folder.file(), folder.file().with_file_name("new.db"));
         for error in [FileStore::open(folder.file()).unwrap_err(), recovered.unwrap_err()] {
-            assert!(matches!(error, StoreError::Newer { found: 3, supported: 2 }), "{error}");
+            assert_matches!(error, StoreError::Newer { found: 3, supported: 2 });
         }
     })
     .unwrap();

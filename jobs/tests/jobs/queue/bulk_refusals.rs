@@ -1,5 +1,6 @@
 //! Bulk cancellations and removals that the store refuses.
 
+use std::assert_matches;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -55,7 +56,7 @@ fn spares_started_jobs(action: impl AsyncFn(Selection) -> Result<usize, StoreErr
                 futures_util::future::join(work, action(operator.select(JobState::Waiting))).await;
 
             assert_eq!(report.succeeded, 4, "the action returned {changed:?}");
-            assert!(matches!(changed, Err(StoreError::Refused { .. })), "{changed:?}");
+            assert_matches!(changed, Err(StoreError::Refused { .. }));
         });
     }
 }

@@ -1,5 +1,6 @@
 //! Inspecting and controlling jobs.
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::future::pending;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -52,9 +53,9 @@ fn the_status_follows_a_job_to_its_result() {
 
         queue.wait("a").await?.into_result()?;
         assert_eq!(queue.result::<String>("a").await?.as_deref(), Some("t\0é"));
-        assert!(matches!(queue.result::<u32>("a").await, Err(JobError::Decode { .. })));
+        assert_matches!(queue.result::<u32>("a").await, Err(JobError::Decode { .. }));
         let unknown = queue.result::<String>("b").await;
-        assert!(matches!(unknown, Err(JobError::NotSucceeded { state: JobState::Unknown, .. })));
+        assert_matches!(unknown, Err(JobError::NotSucceeded { state: JobState::Unknown, .. }));
         assert_eq!(queue.stats().longest_running, secs(0));
         Ok(())
     });
@@ -71,7 +72,7 @@ fn results_are_limited() {
             queue.push(&size).id(id).await?;
             drop(queue.wait(id).await?);
         }
-        assert!(matches!(queue.result::<String>("old").await, Err(JobError::ResultEvicted)));
+        assert_matches!(queue.result::<String>("old").await, Err(JobError::ResultEvicted));
         assert_eq!(queue.result::<String>("new").await?.unwrap().len(), 98);
         let error = "can't store the result: it takes at least 101 bytes, expected 100 or fewer";
         assert_eq!(queue.status("large").await?.last_error.as_deref(), Some(error));
@@ -93,7 +94,7 @@ fn a_wait_ends_in_every_final_state_and_at_the_deadline() {
         );
         assert_eq!(queue.wait("nobody").await?.state, JobState::Unknown);
         let waited = Deadline::after(&sim, secs(3)).run(&sim, queue.wait("later")).await?;
-        assert!(matches!(waited, Err(WaitError::Elapsed(_))));
+        assert_matches!(waited, Err(WaitError::Elapsed(_)));
         assert!(queue.cancel("later").await? && !queue.cancel("later").await?);
         assert_eq!(queue.wait("later").await?.state, JobState::Cancelled);
         Ok(())
@@ -112,7 +113,7 @@ fn a_wait_outlasts_a_short_outage_but_not_a_long_one() {
             sim.sleep(secs(20)).await;
             assert!(!waiter.is_finished());
         }
-        assert!(matches!(waiter.await?, Err(WaitError::Store(_))));
+        assert_matches!(waiter.await?, Err(WaitError::Store(_)));
         assert!(sim.now() - began < secs(71));
         Ok(())
     });
@@ -265,7 +266,7 @@ fn push_all_is_lazy_ordered_and_reports_what_it_stored() {
         let text = "x".repeat(250_000);
         let ids = ["a", "b", "c", "d", "e", "f", "", "g"];
         let error = large.push_all(ids.map(|id| large.push(&text).id(id))).await.unwrap_err();
-        assert!(matches!(error.source, PushError::Invalid(_)));
+        assert_matches!(error.source, PushError::Invalid(_));
         assert_eq!((error.confirmed.new, &spy.calls().chunks[2..]), (6, &[5, 1][..]));
 
         let other = builder("other").build(&sim, spy.clone())?;

@@ -1,5 +1,6 @@
 //! Pushes: ids, delays and payloads.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use mtaio_jobs::{JobQueue, Push, PushError};
@@ -103,7 +104,7 @@ async fn queues_in_a_store_are_separate<R: Runtime>(rt: R) {
 async fn values_that_json_cannot_store_are_rejected<R: Runtime>(rt: R) {
     for store in stores() {
         let queue = JobQueue::<f64>::builder("numbers").build(&rt, store).unwrap();
-        assert!(matches!(queue.push(&f64::NAN).await, Err(PushError::Encode(_))));
+        assert_matches!(queue.push(&f64::NAN).await, Err(PushError::Encode(_)));
     }
 }
 

@@ -1,5 +1,6 @@
 //! `drain` tells a job that pushes itself from a large amount of work.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -54,8 +55,9 @@ fn drain(first: &Work) -> Result<RunSummary> {
 #[ignore = "needs up to a minute"]
 fn a_job_that_keeps_pushing_itself_is_an_error() {
     let error = drain(&Work::Endless).unwrap_err();
-    assert!(
-        matches!(error.downcast_ref(), Some(DrainError::Runaway { kind: "work", .. })),
+    assert_matches!(
+        error.downcast_ref(),
+        Some(DrainError::Runaway { kind: "work", .. }),
         "{error}"
     );
 }
@@ -78,7 +80,7 @@ fn the_limit_is_exact_and_covers_skipped_delays() {
             assert_eq!(drain().await?.succeeded, 30);
 
             jobs.push(&Work::Chain { length: 31, is_delayed }).await?;
-            assert!(matches!(drain().await, Err(DrainError::Runaway { kind: "work", .. })));
+            assert_matches!(drain().await, Err(DrainError::Runaway { kind: "work", .. }));
             anyhow::Ok(())
         })
         .unwrap();

@@ -1,5 +1,7 @@
 //! Cancellation and steps.
 
+use std::assert_matches;
+
 use anyhow::bail;
 use futures_util::FutureExt;
 use futures_util::future::join;
@@ -52,7 +54,7 @@ pub(crate) async fn a_cancellation_stops_every_concurrent_branch(w: &World) {
                 one.or(other)
             };
             let results = join(branch("fast", 1, ["a", "b"]), branch("slow", 2, ["c", "d"])).await;
-            assert!(matches!(results, (Err(JobError::Cancelled), Err(JobError::Cancelled))));
+            assert_matches!(results, (Err(JobError::Cancelled), Err(JobError::Cancelled)));
             step(w, &job, "undo", 0).await?;
             bail!("undone")
         }

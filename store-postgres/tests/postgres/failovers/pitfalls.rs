@@ -2,6 +2,7 @@
 //!
 //! The gate leaves these out. `.ci/run postgres-more` runs them.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -58,7 +59,7 @@ async fn without_the_check_a_pool_waits_for_a_primary_that_has_vanished() -> Res
     let first = timeout(rt, 15 * SECOND, with_sqlx.place_order(2));
     let second = timeout(rt, 15 * SECOND, with_deadpool.place_order(3));
     let results = join(first, second).await;
-    assert!(matches!(results, (Err(_), Err(_))), "both should hang: {results:?}");
+    assert_matches!(results, (Err(_), Err(_)), "both should hang: {results:?}");
     Ok(())
 }
 
@@ -90,7 +91,7 @@ async fn a_lease_survives_a_vanished_primary_with_two_connections_but_not_with_f
 
     let work = || rt.sleep(TTL + 2 * TIMEOUT);
     let results = join(with_two.run(work()), with_four.run(work())).await;
-    assert!(matches!(results, (Ok(()), Err(_))), "{results:?}");
+    assert_matches!(results, (Ok(()), Err(_)));
     Ok(())
 }
 

@@ -1,5 +1,7 @@
 //! What every driver's adapter has to do.
 
+use std::assert_matches;
+
 use diesel_async::pooled_connection::deadpool::Object;
 use diesel_async::{AsyncConnection, AsyncPgConnection};
 use mtaio_jobs::{Job, JobState};
@@ -74,10 +76,7 @@ async fn errors_keep_their_sqlstate_even_after_the_row<P: Pool>(
 
     let store = store(&setup.rt, &setup.schema, pool(&setup.server.url_as("no_such_role")));
     let error = store.migrate().await.expect_err("authentication should fail");
-    assert!(
-        matches!(&error, PostgresError::Refused { source, .. } if source.sqlstate() == Some("28000")),
-        "{error:?}"
-    );
+    assert_matches!(&error, PostgresError::Refused { source, .. } if source.sqlstate() == Some("28000"));
     Ok(())
 }
 

@@ -1,5 +1,6 @@
 //! Finishing a job inside the user's transaction.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
@@ -38,7 +39,7 @@ async fn after_the_commit_the_job_has_succeeded_whatever_the_handler_says() -> a
     tx.commit().await?;
 
     let again = store.finish_in(&mut setup.pool.begin().await?, &queue, &job).await;
-    assert!(matches!(again, Err(FinishError::Lost)), "{again:?}");
+    assert_matches!(again, Err(FinishError::Lost));
     fail(end, anyhow::anyhow!("too late"));
     let status = queue.wait("a").await?;
     assert_eq!(status.state, JobState::Succeeded);
@@ -270,7 +271,7 @@ async fn a_job_cannot_be_finished_once_its_hook_runs() -> anyhow::Result<()> {
     fail(end, GiveUp::new("no").into());
     calls.next().await;
     let late = setup.store.finish_in(&mut setup.pool.begin().await?, &queue, &job).await;
-    assert!(matches!(late, Err(FinishError::Lost)), "{late:?}");
+    assert_matches!(late, Err(FinishError::Lost));
     Ok(())
 }
 

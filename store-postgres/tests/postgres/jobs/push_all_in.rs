@@ -1,5 +1,6 @@
 //! Pushing many jobs inside the user's transaction, and what `push_all_in` shares with `push_in` and `finish_in`.
 
+use std::assert_matches;
 use std::pin::Pin;
 use std::sync::Arc;
 
@@ -47,7 +48,7 @@ async fn a_full_queue_keeps_the_first_jobs_and_is_counted() -> anyhow::Result<()
     let pushes = values.iter().map(|value| queue.push(value).id(value));
     let error = store.push_all_in(&mut tx, pushes).await.expect_err("the queue should be full");
     assert!(error.source.is_full() && error.in_doubt.is_empty(), "{error:?}");
-    assert!(matches!(&error.source, PushError::Store { id, .. } if id == "1002"), "{error:?}");
+    assert_matches!(&error.source, PushError::Store { id, .. } if id == "1002", "{error:?}");
     assert_eq!((error.confirmed.total(), queue.stats().refused), (1_002, 1));
 
     assert!(store.push_in(&mut tx, queue.push(&0)).await.is_err_and(|error| error.is_full()));

@@ -1,5 +1,6 @@
 //! `Lease` and `Once`. Tests move a row's times instead of waiting for them.
 
+use std::assert_matches;
 use std::future::pending;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
@@ -111,7 +112,7 @@ async fn a_renewal_extends_the_lease_unless_it_was_taken_over() -> Result<()> {
     };
 
     setup.sql("lock mtaio.lease; update mtaio.lease set holder = 'successor', fence = fence + 1");
-    assert!(matches!(held.run(pending::<()>()).await, Err(LeaseError::Lost)));
+    assert_matches!(held.run(pending::<()>()).await, Err(LeaseError::Lost));
     assert_eq!(setup.sql("select holder from mtaio.lease"), "successor");
     Ok(())
 }
@@ -138,7 +139,7 @@ async fn a_holder_that_stalls_is_replaced_and_can_lead_again() -> Result<()> {
     assert!(successor.fence() > stalled.fence());
     assert!(!stalled.is_valid());
     let work = timeout(&setup.rt, PATIENCE, stalled.run(pending::<()>())).await?;
-    assert!(matches!(work, Err(LeaseError::Lost)), "{work:?}");
+    assert_matches!(work, Err(LeaseError::Lost));
 
     stalled.release().await;
     let resumed = lease(&setup, &node, HOUR);
@@ -245,7 +246,7 @@ async fn leases_claims_and_entries_survive_a_crash_of_the_server() -> Result<()>
 
     server.kill();
     let error = once.claim("tuesday").await.expect_err("should fail during the outage");
-    assert!(matches!(error, LeaseError::Server(NodeError::Unavailable { .. })), "{error:?}");
+    assert_matches!(error, LeaseError::Server(NodeError::Unavailable { .. }));
     server.restart();
     setup.until("it reconnects", async || node.ping().await.is_ok()).await;
 

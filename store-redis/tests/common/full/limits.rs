@@ -1,5 +1,7 @@
 //! Shared limits on a full server.
 
+use std::assert_matches;
+
 use mtaio::Retryable;
 use mtaio::cache::NodeError;
 use mtaio::limit::{AcquireError, Metered};
@@ -66,8 +68,8 @@ pub(crate) async fn subkeys_do_not_grow_a_full_server(it: Deployment<'_, impl No
 
         let taking = limiter().expect("valid key");
         let error = taking.acquire().await.expect_err("the fallback should apply");
-        assert!(matches!(error, AcquireError::Unavailable { .. }), "{error}");
-        assert!(matches!(taking.last_error().as_deref(), Some(NodeError::Full { .. })));
+        assert_matches!(error, AcquireError::Unavailable { .. });
+        assert_matches!(taking.last_error().as_deref(), Some(NodeError::Full { .. }));
 
         let pausing = limiter().expect("valid key");
         pausing.pause_for(HOUR);

@@ -1,5 +1,6 @@
 //! The steps of "Job operations": "Redis is full", "A Redis queue is damaged" and "Deleting a queue".
 
+use std::assert_matches;
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
@@ -62,7 +63,7 @@ pub(crate) async fn the_steps_save_the_jobs_of_a_damaged_queue(it: Deployment<'_
         assert_eq!(it.say(&format!("DEL mtaio:jobs:{{mails}}:{lost}")), ":1");
         let report = queue.run(1, async |_: Job<String>| Ok::<(), String>(())).await;
         let error = report.error.expect("the workers should stop");
-        assert!(matches!(error.downcast_ref(), Some(StoreError::Damaged { .. })), "{error}");
+        assert_matches!(error.downcast_ref(), Some(StoreError::Damaged { .. }), "{error}");
 
         // If an earlier recovery has left its jobs there, the steps keep both sets.
         it.shell("redis-cli -c hset 'saved:{mails}' earlier job");

@@ -1,5 +1,7 @@
 //! Streams that fill their server.
 
+use std::assert_matches;
+
 use mtaio::cache::NodeError;
 use mtaio::pipeline::{Outcome, Source};
 use mtaio::queue::Overflow;
@@ -57,13 +59,13 @@ pub(crate) async fn a_new_group_consumes_a_stream_that_fills_the_server(
     let ids = it.fill_with_entries().await;
 
     assert_eq!(it.finish(&it.consumer("billing"), ENTRIES).await, ids);
-    assert!(matches!(it.publish(Overflow::Error(1_000)).await, Err(NodeError::Full { .. })));
+    assert_matches!(it.publish(Overflow::Error(1_000)).await, Err(NodeError::Full { .. }));
 }
 
 pub(crate) async fn a_lower_max_len_makes_room(it: Deployment<'_, impl Node>) {
     it.fill_with_entries().await;
 
-    assert!(matches!(it.publish(Overflow::DropOldest(1_000)).await, Err(NodeError::Full { .. })));
+    assert_matches!(it.publish(Overflow::DropOldest(1_000)).await, Err(NodeError::Full { .. }));
     assert_eq!(it.say("XLEN orders"), format!(":{ENTRIES}"), "nothing should be trimmed");
 
     it.publish(Overflow::DropOldest(10)).await.expect("the publisher should make room");
@@ -71,14 +73,14 @@ pub(crate) async fn a_lower_max_len_makes_room(it: Deployment<'_, impl Node>) {
 
     // If trimming doesn't free enough, the caller gets the server's error.
     it.fill_for_good();
-    assert!(matches!(it.publish(Overflow::DropOldest(5)).await, Err(NodeError::Full { .. })));
+    assert_matches!(it.publish(Overflow::DropOldest(5)).await, Err(NodeError::Full { .. }));
     assert_eq!(it.say("XLEN orders"), ":5");
 }
 
 pub(crate) async fn a_lower_capacity_makes_room_and_loses_no_work(it: Deployment<'_, impl Node>) {
     let ids = it.fill_with_entries().await;
     let billing = it.consumer("billing");
-    assert!(matches!(it.publish(Overflow::Error(40)).await, Err(NodeError::Full { .. })));
+    assert_matches!(it.publish(Overflow::Error(40)).await, Err(NodeError::Full { .. }));
 
     it.finish(&billing, 70).await;
     it.publish(Overflow::Error(40)).await.expect("the publisher should make room");

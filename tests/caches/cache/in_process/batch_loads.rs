@@ -1,5 +1,6 @@
 //! `get_or_load_many`: the origin is called once, even if it fails or callers cancel.
 
+use std::assert_matches;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -224,7 +225,7 @@ async fn a_deadline_ends_the_wait_of_its_caller_alone<R: Runtime>(rt: R) {
     let deadline = Ambient::current().with_deadline(rt.now() + ms(10));
     let load = async |_| Ok::<Vec<(u32, u32)>, &str>(Vec::new());
     let late = deadline.attach(cache.get_or_load_many(&[1, 2], load)).await;
-    assert!(matches!(late, Err(LoadError::Elapsed(elapsed)) if elapsed.is_inherited()));
+    assert_matches!(late, Err(LoadError::Elapsed(elapsed)) if elapsed.is_inherited());
     gate.open();
     assert_eq!(
         first.await.expect("the task should finish").expect("the call should succeed"),

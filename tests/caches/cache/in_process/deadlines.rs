@@ -1,5 +1,6 @@
 //! A caller's deadline ends only its own wait, not the load that others wait for.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -54,7 +55,7 @@ async fn the_next_waiter_loads_after_a_leaders_deadline<R: Runtime>(rt: R) {
     eventually(&rt, "both ask", || cache.stats().misses == 2).await;
 
     let late = leader.await.expect("the task should finish").expect_err("should time out");
-    assert!(matches!(late, LoadError::Elapsed(elapsed) if elapsed.is_inherited()), "{late}");
+    assert_matches!(late, LoadError::Elapsed(elapsed) if elapsed.is_inherited());
     assert!(rt.now() - begun >= ms(20));
     assert_eq!(waits.await.expect("the task should finish").expect("the load should succeed"), 2);
     assert!(rt.now() - begun < LONG);
@@ -198,7 +199,7 @@ fn deadlines_and_drops_in_any_order() {
                     match cache.get_or_load(&7, load).await {
                         Ok(value) => assert!(value < 6),
                         Err(error) => {
-                            assert!(matches!(error, LoadError::Elapsed(_)), "{error}");
+                            assert_matches!(error, LoadError::Elapsed(_));
                             assert!(limit < LONG && clock.now() >= end);
                         }
                     }

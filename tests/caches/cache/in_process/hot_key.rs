@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 
+use std::assert_matches;
 use std::cell::Cell;
 use std::future::pending;
 use std::io;
@@ -206,7 +207,7 @@ async fn random_callers_run_at_most_two_loads_and_never_starve_a_patient_one<R: 
         let calls = (0..170).map(|number| call(number, rng.below(300), rng.below(MAX_PATIENCE_MS)));
         let results = join_all(calls).await;
 
-        assert!(matches!(results[PATIENT as usize], Ok(Ok(()))), "seed {seed}");
+        assert_matches!(results[PATIENT as usize], Ok(Ok(())), "seed {seed}");
         assert!(loads.most() <= 2, "seed {seed}");
         overlaps += loads.most() - 1;
     }

@@ -1,5 +1,6 @@
 //! `finish_loads_within`: a load outlives its callers, but not its time limit.
 
+use std::assert_matches;
 use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
@@ -98,13 +99,13 @@ async fn a_load_is_cached_after_all_callers_have_left<R: Runtime>(rt: R) {
     let service = Service::new(&rt, limited(secs(9)));
     service.abandon(secs(5)).await;
     let joined = Deadline::after(&rt, secs(1)).run(&rt, service.get(HANGS)).await;
-    assert!(matches!(joined, Ok(Err(LoadError::Elapsed(elapsed))) if elapsed.is_inherited()));
+    assert_matches!(joined, Ok(Err(LoadError::Elapsed(elapsed))) if elapsed.is_inherited());
     rt.sleep(secs(5)).await;
     assert_eq!(service.cache.remove(&7), Some(1));
 
     // This time, the caller that started the load leaves at its deadline.
     let started = Deadline::after(&rt, secs(1)).run(&rt, service.get(secs(5))).await;
-    assert!(matches!(started, Ok(Err(LoadError::Elapsed(elapsed))) if elapsed.is_inherited()));
+    assert_matches!(started, Ok(Err(LoadError::Elapsed(elapsed))) if elapsed.is_inherited());
     assert_eq!(service.get(HANGS).await.ok(), Some(2));
     assert_eq!((service.cache.stats().loads, service.cache.stats().load_failures), (2, 0));
 }
@@ -236,7 +237,7 @@ async fn a_deadline_before_the_limit_fails_only_its_own_caller<R: Runtime>(rt: R
     let cache = Service::new(&rt, limited(secs(5)).error_ttl(secs(60))).cache;
     let hangs = cache.get_or_load(&7, pending::<Result<u32, ()>>);
     let left = Deadline::after(&rt, secs(1)).run(&rt, hangs).await;
-    assert!(matches!(left, Ok(Err(LoadError::Elapsed(elapsed))) if elapsed.is_inherited()));
+    assert_matches!(left, Ok(Err(LoadError::Elapsed(elapsed))) if elapsed.is_inherited());
     assert_eq!(cache.get_or_load(&7, async || Ok::<_, ()>(1)).await.ok(), Some(1));
 }
 

@@ -1,6 +1,7 @@
 //! Loads: one for each key, even when callers are dropped; shared errors; stale values; and changes during
 //! a load.
 
+use std::assert_matches;
 use std::convert::Infallible;
 use std::future::pending;
 use std::sync::Arc;
@@ -232,10 +233,10 @@ async fn a_waiter_times_out_at_its_deadline<R: Runtime>(rt: R) {
     let waits = cache.get_or_load(&7, pending::<Result<u32, Infallible>>);
     let answer = Ambient::current().with_deadline(deadline).attach(waits).await;
     let error = answer.expect_err("the call should fail");
-    assert!(matches!(error, LoadError::Elapsed(_)));
+    assert_matches!(error, LoadError::Elapsed(_));
     assert!(rt.now() >= deadline);
     // The caller's own deadline has passed, so a retry makes no sense.
-    assert!(matches!(&error, LoadError::Elapsed(elapsed) if elapsed.is_inherited()));
+    assert_matches!(&error, LoadError::Elapsed(elapsed) if elapsed.is_inherited());
     assert!(!error.is_retryable());
     // The next caller starts its own load.
     drop(stuck);

@@ -1,5 +1,6 @@
 //! Patience: if the loading caller doesn't finish in time, a waiting caller starts another load.
 
+use std::assert_matches;
 use std::convert::Infallible;
 use std::future::{pending, poll_fn};
 use std::sync::Arc;
@@ -131,7 +132,7 @@ async fn without_patience_a_leader_is_never_superseded<R: Runtime>(rt: R) {
     let deadline = rt.now() + ms(20);
     let waits = cache.get_or_load(&7, || async { Ok::<_, Infallible>(1) });
     let waited = Ambient::current().with_deadline(deadline).attach(waits).await;
-    assert!(matches!(waited, Err(LoadError::Elapsed(_))));
+    assert_matches!(waited, Err(LoadError::Elapsed(_)));
     // After a change, the next caller may load.
     cache.invalidate(&7);
     let loaded = cache.get_or_load(&7, || async { Ok::<_, Infallible>(2) }).await;

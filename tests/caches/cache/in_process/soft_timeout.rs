@@ -1,5 +1,6 @@
 //! The soft timeout: callers get the expired value when a reload is slow, and the reload continues.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -113,7 +114,7 @@ async fn a_deadline_ends_the_wait_and_not_the_reload<R: Runtime>(rt: R) {
     let never = std::future::pending::<Result<u32, &str>>;
     let deadline = Ambient::current().with_deadline(rt.now() + ms(5));
     let late = deadline.attach(cache.get_maybe_stale(&8, never)).await;
-    assert!(matches!(late, Err(LoadError::Elapsed(elapsed)) if elapsed.is_inherited()));
+    assert_matches!(late, Err(LoadError::Elapsed(elapsed)) if elapsed.is_inherited());
 }
 
 async fn a_stale_value_is_counted_even_without_waiters<R: Runtime>(rt: R) {
@@ -253,7 +254,7 @@ fn a_waiter_keeps_waiting_if_the_stale_value_is_removed() {
                 }
             };
             let (_, waited) = futures::join!(cache.get_or_load(&7, slow), waiter);
-            assert!(matches!(waited, Some(2 | 3)), "{waited:?}");
+            assert_matches!(waited, Some(2 | 3));
         }
     });
 }

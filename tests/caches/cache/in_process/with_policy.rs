@@ -1,5 +1,6 @@
 //! A policy as the loader of a cache.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
@@ -64,9 +65,7 @@ async fn an_error_reaches_all_waiters_and_is_not_cached<R: Runtime>(rt: R) {
     };
     let run = || cache.get_or_load("a", || policy.run(call));
     for result in join_all([run(), run(), run()]).await {
-        assert!(
-            matches!(result, Err(LoadError::Failed(error)) if *error == PolicyError::Failed(Failed(1)))
-        );
+        assert_matches!(result, Err(LoadError::Failed(error)) if *error == PolicyError::Failed(Failed(1)));
     }
     assert_eq!((run().await.ok(), calls.count()), (Some(2), 2));
 }
@@ -115,7 +114,7 @@ async fn an_outer_deadline_applies_only_to_its_caller<R: Runtime>(rt: R) {
     let short = deadline.enter(|| rt.spawn(run()));
     eventually(&rt, "the first has called", || calls.count() == 1).await;
     assert_eq!(run().await.ok(), Some(2));
-    assert!(matches!(short.await.expect("the task should finish"), Err(LoadError::Elapsed(_))));
+    assert_matches!(short.await.expect("the task should finish"), Err(LoadError::Elapsed(_)));
 }
 
 on_every_runtime!(

@@ -1,5 +1,6 @@
 //! A hit in the near cache allocates nothing, and a miss little.
 
+use std::assert_matches;
 use std::pin::pin;
 use std::task::Poll;
 
@@ -23,7 +24,7 @@ fn a_near_hit_allocates_nothing() {
         let counted = measure(|| {
             for _ in 0..100 {
                 let read = poll_with(pin!(cache.get(&1)), &wakes);
-                assert!(matches!(read, Poll::Ready(Ok(Some(10)))));
+                assert_matches!(read, Poll::Ready(Ok(Some(10))));
             }
         });
         assert_eq!(counted.count_total, 0);
@@ -42,7 +43,7 @@ fn a_miss_in_both_layers_allocates_no_lists() {
 
         let counted = measure(|| {
             let read = poll_with(pin!(cache.get_or_load(&1, load)), &Wakes::new());
-            assert!(matches!(read, Poll::Ready(Ok(Some(7)))));
+            assert_matches!(read, Poll::Ready(Ok(Some(7))));
         });
         assert!(counted.count_total < 20, "{}", counted.count_total);
     });

@@ -1,5 +1,7 @@
 //! A caller's deadline ends only its own wait, not the work that others wait for.
 
+use std::assert_matches;
+
 use mtaio::cache::{DistributedError, LayeredCache, LayeredError, Link, NodeFaults};
 use mtaio::time::{Elapsed, sleep};
 use mtaio::{Ambient, Retryable, Runtime, RuntimeExt};
@@ -65,6 +67,6 @@ async fn a_shared_load_outlives_its_first_caller<R: Runtime>(rt: R) {
     begun.passed().await;
     let second = cache.get_or_load(&1, || async { Ok::<_, Elapsed>(Some(2)) }).await;
     assert_eq!(second.expect("the load should succeed"), Some(2));
-    assert!(matches!(first.await.expect("the task should finish"), Err(LayeredError::Elapsed(_))));
+    assert_matches!(first.await.expect("the task should finish"), Err(LayeredError::Elapsed(_)));
     assert_eq!(remote.get(&1).await.ok(), Some(Some(2)));
 }

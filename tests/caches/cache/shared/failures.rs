@@ -1,5 +1,6 @@
 //! Nodes that panic, reject calls or are full, with breakers, limits and deadlines.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use mtaio::cache::{
@@ -99,14 +100,14 @@ async fn errors_report_which_nodes_failed<R: Runtime>(rt: R) {
     assert!(!error.is_retryable(), "a rejection should not be retryable");
     let DistributedError::Quorum(error) = error else { panic!("{error}") };
     let reason = error.failures()[0].reason();
-    assert!(matches!(reason, ReplicaFailure::Node(PolicyError::Failed(NodeError::Refused { .. }))));
+    assert_matches!(reason, ReplicaFailure::Node(PolicyError::Failed(NodeError::Refused { .. })));
     assert_eq!((error.done(), error.needed()), (0, 1));
 
     let error = cache.clear().await.expect_err("the call should fail");
     assert!(error.to_string().starts_with("clearing: 0 of 1 nodes answered; `ada`: "), "{error}");
     assert_eq!(error.key(), None);
     let pinged = cache.ping().await;
-    assert!(matches!(&pinged[..], [("ada", Err(PolicyError::Failed(_)))]));
+    assert_matches!(&pinged[..], [("ada", Err(PolicyError::Failed(_)))]);
 }
 
 #[test]

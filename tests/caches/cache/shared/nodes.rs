@@ -1,5 +1,6 @@
 //! The in-memory node, the fault-injecting node, and invalidations.
 
+use std::assert_matches;
 use std::panic::AssertUnwindSafe;
 use std::task::Context;
 use std::time::Duration;
@@ -58,7 +59,7 @@ async fn a_node_holds_bytes<R: Runtime>(rt: R) {
     assert_eq!(node.get(b"key").await.ok(), Some(None), "the value should have expired");
 
     let too_large = node.insert(b"key", &vec![0; 1 << 20], None).await;
-    assert!(matches!(too_large, Err(NodeError::TooLarge { .. })));
+    assert_matches!(too_large, Err(NodeError::TooLarge { .. }));
 }
 
 /// If the waker of a listener panics, the other listeners still get the change.

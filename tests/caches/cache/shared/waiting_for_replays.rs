@@ -1,5 +1,6 @@
 //! `replayed` waits for earlier removals, and reports those that were discarded.
 
+use std::assert_matches;
 use std::pin::pin;
 
 use futures::future::join;
@@ -208,7 +209,7 @@ fn a_discard_fails_it_and_shows_in_the_metrics() {
         nodes[0].reject(DENIED);
         remover.remove_many(&[0, 2]).await.unwrap_err();
         assert_eq!(metrics(), ["2", "0"]);
-        assert!(matches!(remover.replayed().await, Err(ReplayError::Discarded { .. })));
+        assert_matches!(remover.replayed().await, Err(ReplayError::Discarded { .. }));
         assert_eq!(metrics(), ["0", "2"]);
 
         rt.sleep(3 * SECOND).await;

@@ -2,6 +2,7 @@
 
 #![allow(clippy::expect_used, clippy::unwrap_used, unreachable_pub, reason = "these are tests")]
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -123,10 +124,10 @@ async fn components_in_use_are_not_evicted<R: Runtime>(rt: R) {
     };
     assert_eq!(keys().await, [2; 4]);
     assert_eq!(breakers.get("used").unwrap().state(), BreakerState::Open);
-    assert!(matches!(
+    assert_matches!(
         policies.get("used").unwrap().run(async |_| Ok(())).await,
         Err(PolicyError::Open(_))
-    ));
+    );
     assert!(rates.get("used").unwrap().try_acquire().is_err());
 
     breakers.get("used").unwrap().reset();

@@ -1,5 +1,6 @@
 //! Adaptive concurrency limits in front of a simulated server with a fixed capacity and a queue.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -54,7 +55,7 @@ fn overload(
                 let (limiter, server) = (limiter.clone(), server.clone());
                 rt.spawn(async move {
                     let answer = limiter.run_judged(|()| Outcome::Success, server.call()).await;
-                    assert!(matches!(answer, Ok(()) | Err(AcquireError::Full { .. })));
+                    assert_matches!(answer, Ok(()) | Err(AcquireError::Full { .. }));
                 })
                 .detach();
                 rt.sleep(interval).await;

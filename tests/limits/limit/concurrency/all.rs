@@ -1,5 +1,6 @@
 //! `acquire_all`: all or nothing, without deadlocks and without starvation.
 
+use std::assert_matches;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
@@ -69,13 +70,13 @@ fn all_or_nothing() {
         assert!(rate.try_acquire().is_err(), "the token should be spent");
 
         let refused = acquire_all((&one, (&rate, 4))).await.map(drop);
-        assert!(matches!(refused, Err(AcquireError::Weight(_))), "{refused:?}");
+        assert_matches!(refused, Err(AcquireError::Weight(_)));
         assert_eq!(one.stats().in_use, 0);
 
         // Rate limit tokens are refunded when another limiter rejects the call.
         rt.sleep(ms(300)).await;
         let refused = acquire_all(((&rate, 3), (&one, 2))).await.map(drop);
-        assert!(matches!(refused, Err(AcquireError::Weight(_))), "{refused:?}");
+        assert_matches!(refused, Err(AcquireError::Weight(_)));
         rate.try_acquire_many(3).expect("the tokens should be unspent");
     });
 }
@@ -209,7 +210,7 @@ fn a_weight_that_one_limiter_never_admits_is_rejected_immediately() {
         let rate = a_rate(&rt, 10, 5);
         let taken = fork.acquire().await.unwrap();
         let refused = timeout(&rt, ms(50), acquire_all((&fork, (&rate, 6)))).await;
-        assert!(matches!(refused, Ok(Err(AcquireError::Weight(_)))), "{:?}", refused.err());
+        assert_matches!(refused, Ok(Err(AcquireError::Weight(_))), "{:?}", refused.err());
         assert_eq!(rate.stats().available, 5, "the tokens should be refunded");
 
         // For an admissible weight, it waits without holding anything.

@@ -1,5 +1,6 @@
 //! An overloaded concurrency limiter rejects the waiters that have too little time left.
 
+use std::assert_matches;
 use std::sync::{Arc, Mutex};
 
 use mtaio::__private::excuse_attempt;
@@ -115,7 +116,7 @@ async fn a_call_that_gets_its_deadline_while_it_waits_can_be_late<R: Runtime>(rt
         drop(held);
     };
     let (result, ()) = futures::join!(Deadline::after(&rt, ms(100)).run(&rt, late), release);
-    assert!(matches!(result, Ok(Err(AcquireError::Elapsed(_)))), "{result:?}");
+    assert_matches!(result, Ok(Err(AcquireError::Elapsed(_))));
     drop(patient.await.expect("the permit should pass to the next waiter"));
 }
 

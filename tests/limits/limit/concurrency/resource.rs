@@ -1,5 +1,6 @@
 //! A concurrency limit and a rate limit together: both, or nothing.
 
+use std::assert_matches;
 use std::task::Poll;
 
 use mtaio::limit::{
@@ -70,7 +71,7 @@ fn a_cancelled_waiter_consumes_nothing() {
         assert!(limiter.try_acquire().is_err(), "a new caller should not overtake a waiter");
         drop(first);
         rt.sleep(ms(100)).await;
-        assert!(matches!(poll_with(second.as_mut(), &wakes), Poll::Ready(Ok(_))));
+        assert_matches!(poll_with(second.as_mut(), &wakes), Poll::Ready(Ok(_)));
         drop(second);
 
         // The next call can use what is refunded.
@@ -108,9 +109,9 @@ fn one_time_limit_covers_the_whole_wait() {
         assert!(poll_with(waits.as_mut(), &wakes).is_pending());
         for weight in [0, 3, 5] {
             let refused = limiter.try_acquire_many(weight).map(drop);
-            assert!(matches!(refused, Err(TryAcquireError::Weight(_))), "{refused:?}");
+            assert_matches!(refused, Err(TryAcquireError::Weight(_)));
             let refused = limiter.acquire_many(weight).await.map(drop);
-            assert!(matches!(refused, Err(AcquireError::Weight(_))), "{refused:?}");
+            assert_matches!(refused, Err(AcquireError::Weight(_)));
         }
         drop((waits, held));
     });
@@ -172,7 +173,7 @@ fn forgotten_permits_block_no_waiter() {
         }
         held.forget();
         for wait in waits {
-            assert!(matches!(wait.await, Err(AcquireError::Weight(_))));
+            assert_matches!(wait.await, Err(AcquireError::Weight(_)));
         }
     });
 }
@@ -214,14 +215,14 @@ fn a_weight_above_the_burst_is_rejected_immediately_even_without_free_permits() 
         assert!(refused.to_string().starts_with("invalid `weight`: 6, expected 1 to 5."));
         let started = rt.now();
         let refused = timeout(&rt, ms(50), Limiter::acquire_many(&limiter, 6)).await;
-        assert!(matches!(refused, Ok(Err(AcquireError::Weight(_)))), "{:?}", refused.err());
+        assert_matches!(refused, Ok(Err(AcquireError::Weight(_))), "{:?}", refused.err());
         assert_eq!(rt.now(), started);
 
         // Even behind another waiter.
         let mut first = Box::pin(limiter.acquire());
         assert!(poll_with(first.as_mut(), &Wakes::new()).is_pending());
         let refused = timeout(&rt, ms(50), Limiter::acquire_many(&limiter, 6)).await;
-        assert!(matches!(refused, Ok(Err(AcquireError::Weight(_)))), "{:?}", refused.err());
+        assert_matches!(refused, Ok(Err(AcquireError::Weight(_))), "{:?}", refused.err());
         drop((first, all));
     });
 }

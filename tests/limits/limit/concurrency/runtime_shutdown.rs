@@ -1,6 +1,7 @@
 //! Limiters that outlive the runtime that they were made with, as in a `static` that several tests
 //! use.
 
+use std::assert_matches;
 use std::sync::LazyLock;
 use std::time::Duration;
 
@@ -161,7 +162,7 @@ fn a_waiter_on_another_runtime_survives_the_shutdown_of_the_timers_runtime() {
         limiter.try_acquire().unwrap();
         let wait = || async {
             let late = impatient.acquire().await.map(drop);
-            assert!(matches!(late, Err(AcquireError::Elapsed(_))), "{late:?}");
+            assert_matches!(late, Err(AcquireError::Elapsed(_)));
             limiter.acquire().await
         };
         std::thread::scope(|scope| {

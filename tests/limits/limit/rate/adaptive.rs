@@ -1,5 +1,6 @@
 //! Rates that follow the reported load.
 
+use std::assert_matches;
 use std::hash::{Hash, Hasher};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -205,7 +206,7 @@ fn with_one_budget_a_load_applies_to_current_and_future_resources() {
         });
         rt.sleep(ms(10)).await;
         hertz(&limiter, "database", 0.6);
-        assert!(matches!(waits.await, Ok(Ok(()))));
+        assert_matches!(waits.await, Ok(Ok(())));
         assert_eq!(rt.now(), at(15));
     });
 }
@@ -377,7 +378,7 @@ fn new_settings_clamp_the_rates_even_for_waiters() {
         let initial = AdaptiveRateSettings { initial: per_second(500), ..settings };
         limiter.apply(&initial).unwrap();
         // Half of the token is missing, which takes 1 ms at the new rate.
-        assert!(matches!(waits.await, Ok(Ok(()))));
+        assert_matches!(waits.await, Ok(Ok(())));
         assert_eq!((rt.now(), limiter.rate("database")), (at(6), per_second(500)));
     });
 }

@@ -1,5 +1,6 @@
 //! Waits under a deadline.
 
+use std::assert_matches;
 use std::pin::pin;
 
 use mtaio::Runtime;
@@ -47,7 +48,7 @@ fn a_wait_that_becomes_too_long_ends_at_its_deadline() {
         let inherits = Ambient::empty().with_deadline(at(170));
         let mut next = pin!(inherits.attach(limiter.acquire()));
         // Its turn would come at 200 ms.
-        assert!(matches!(poll_with(next.as_mut(), &wakes), std::task::Poll::Ready(Err(_))));
+        assert_matches!(poll_with(next.as_mut(), &wakes), std::task::Poll::Ready(Err(_)));
         let inherits = Ambient::empty().with_deadline(at(210));
         let mut next = pin!(inherits.attach(limiter.acquire()));
         assert!(poll_with(next.as_mut(), &wakes).is_pending());
@@ -58,6 +59,6 @@ fn a_wait_that_becomes_too_long_ends_at_its_deadline() {
         patient.await.unwrap();
         // The first two left at their deadlines, so it was the first from then on.
         assert_eq!((rt.now(), limiter.stats().waiting), (at(1_000), 0));
-        assert!(matches!(poll_with(next.as_mut(), &wakes), std::task::Poll::Ready(Err(_))));
+        assert_matches!(poll_with(next.as_mut(), &wakes), std::task::Poll::Ready(Err(_)));
     });
 }

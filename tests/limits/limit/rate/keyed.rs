@@ -1,5 +1,6 @@
 //! Rates per key: each key has its own tokens, and memory follows the number of active keys.
 
+use std::assert_matches;
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -386,7 +387,7 @@ fn a_wait_under_a_key_that_is_too_long_costs_nothing() {
         keyed.try_acquire(&7).unwrap();
         let inherits = |millis| Ambient::empty().with_deadline(at(millis));
         let late = inherits(99).attach(keyed.acquire(&7)).await;
-        assert!(matches!(late, Err(AcquireError::Elapsed(_))), "{late:?}");
+        assert_matches!(late, Err(AcquireError::Elapsed(_)));
         assert_eq!(rt.now(), at(0));
         assert_eq!(inherits(100).attach(keyed.acquire(&7)).await, Ok(()));
         assert_eq!(rt.now(), at(100));

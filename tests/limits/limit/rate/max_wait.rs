@@ -1,5 +1,6 @@
 //! `max_wait` bounds the queue of every kind of rate limiter.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -117,6 +118,6 @@ fn an_earlier_deadline_still_counts_as_the_deadline() {
         limiter.acquire(&1).await.unwrap();
 
         let result = Deadline::after(&rt, ms(10)).run(&rt, limiter.acquire(&1)).await.unwrap();
-        assert!(matches!(result, Err(AcquireError::Elapsed(time)) if time.is_inherited()));
+        assert_matches!(result, Err(AcquireError::Elapsed(time)) if time.is_inherited());
     });
 }

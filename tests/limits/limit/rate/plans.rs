@@ -1,5 +1,7 @@
 //! Keys that have their own rate and burst.
 
+use std::assert_matches;
+
 use mtaio::limit::{KeyedRateLimiter, Rate, RateSettings, TryAcquireError};
 use mtaio::{Runtime, RuntimeExt};
 use mtaio_sim::Sim;
@@ -144,7 +146,7 @@ fn a_key_keeps_its_plan_until_its_bucket_is_full() {
 
         sweep_for(30).await;
         tenants.try_acquire_many("ada", 30).expect("the key's own burst should apply");
-        assert!(matches!(tenants.try_acquire("ada"), Err(TryAcquireError::Limited { .. })));
+        assert_matches!(tenants.try_acquire("ada"), Err(TryAcquireError::Limited { .. }));
 
         sweep_for(120).await;
         assert_eq!(tenants.stats().keys, 1);

@@ -1,5 +1,6 @@
 //! Limits per time window.
 
+use std::assert_matches;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -65,7 +66,7 @@ fn a_waiter_for_more_than_a_lower_limit_has_a_window_of_its_own() {
         limiter.apply(&settings).unwrap();
         limiter.acquire().await.unwrap();
         assert_eq!(rt.now(), at(20));
-        assert!(matches!(heavy.await, Ok(Ok(_))));
+        assert_matches!(heavy.await, Ok(Ok(_)));
     });
 }
 
@@ -119,7 +120,7 @@ fn a_deadline_ends_a_wait() {
         assert!(ambient.attach(limiter.acquire_many(3)).await.is_err());
         assert_eq!(rt.now(), at(33));
         for task in heavy {
-            assert!(matches!(task.await, Ok(Ok(_))));
+            assert_matches!(task.await, Ok(Ok(_)));
         }
         assert_eq!(limiter.stats().waiting, 0);
     });
@@ -173,7 +174,7 @@ async fn all_waiters_are_admitted<R: Runtime>(rt: R) {
         })
         .collect();
     for task in tasks {
-        assert!(matches!(task.await, Ok(Ok(_))));
+        assert_matches!(task.await, Ok(Ok(_)));
     }
 }
 

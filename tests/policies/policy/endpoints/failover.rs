@@ -1,5 +1,7 @@
 //! Where the attempts of a call go, and when.
 
+use std::assert_matches;
+
 use futures::future::join_all;
 use mtaio::limit::{AcquireError, Rate, RateLimiter};
 use mtaio::policy::{
@@ -149,7 +151,7 @@ fn if_all_are_paused_a_call_waits_for_the_first_unless_that_is_too_late() {
 
         // The cap on the delay doesn't make a call retry earlier than the server asked.
         let error = servers.call(&Endpoints::in_order([0]).build(&rt).unwrap(), &policy).await;
-        assert!(matches!(error, Err(PolicyError::Exhausted(e)) if e.reason == GaveUp::RetryAfter));
+        assert_matches!(error, Err(PolicyError::Exhausted(e)) if e.reason == GaveUp::RetryAfter);
     });
 }
 

@@ -1,5 +1,6 @@
 //! The limits of each endpoint.
 
+use std::assert_matches;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -94,7 +95,7 @@ fn a_cost_is_settled_with_the_endpoint_that_served_the_call() {
         assert_eq!(tokens.each_ref().map(|tokens| tokens.stats().available), [100, 993, 350]);
 
         let error = call(&Cost::new(1_001)).await.unwrap_err();
-        assert!(matches!(error, PolicyError::Limited(AcquireError::Weight(_))), "{error:?}");
+        assert_matches!(error, PolicyError::Limited(AcquireError::Weight(_)));
     });
 }
 

@@ -1,5 +1,6 @@
 //! `give_up_if`, on a retry and as the classifier of a whole policy.
 
+use std::assert_matches;
 use std::error::Error;
 use std::future::pending;
 use std::io::{self, ErrorKind};
@@ -115,7 +116,7 @@ async fn concurrent_permanent_errors_leave_the_breaker_closed<R: Runtime>(rt: R)
     });
 
     for error in join_all(tasks).await {
-        assert!(matches!(error.expect("no panic"), PolicyError::Failed(_)));
+        assert_matches!(error.expect("no panic"), PolicyError::Failed(_));
     }
     let stats = policy.breaker_stats().expect("it has a breaker");
     assert_eq!((stats.calls, stats.failures), (50, 0));
@@ -137,7 +138,7 @@ async fn a_panic_in_the_predicate_fails_only_its_call<R: Runtime>(rt: R) {
         assert!(AssertUnwindSafe(call).catch_unwind().await.is_err());
 
         assert_eq!(endpoints.stats().endpoints[0].in_flight, 0);
-        assert!(matches!(fail(&policy, missing).await, PolicyError::Failed(_)));
+        assert_matches!(fail(&policy, missing).await, PolicyError::Failed(_));
         assert_eq!(endpoints.run(&policy, async |_, _| Ok(7)).await.ok(), Some(7));
     }
 }
@@ -170,11 +171,11 @@ async fn other_errors_open_the_breaker_and_permanent_ones_close_it<R: Runtime>(r
         for _ in 0..20 {
             fail(&policy, reset).await;
         }
-        assert!(matches!(fail(&policy, missing).await, PolicyError::Open(_)));
+        assert_matches!(fail(&policy, missing).await, PolicyError::Open(_));
 
         rt.sleep(5 * SECOND).await;
         for _ in 0..10 {
-            assert!(matches!(fail(&policy, missing).await, PolicyError::Failed(_)));
+            assert_matches!(fail(&policy, missing).await, PolicyError::Failed(_));
         }
     }
 }
@@ -189,7 +190,7 @@ async fn a_hedge_that_ends_in_a_permanent_error_is_not_retried<R: Runtime>(rt: R
         Err::<(), _>(missing())
     };
 
-    assert!(matches!(policy.run(call).await, Err(PolicyError::Failed(_))));
+    assert_matches!(policy.run(call).await, Err(PolicyError::Failed(_)));
     let stats = policy.breaker_stats().expect("it has a breaker");
     assert_eq!((calls.into_inner(), stats.calls, stats.failures), (2, 2, 0));
 }
@@ -281,7 +282,7 @@ fn a_cancelled_call_leaves_nothing_behind() {
             assert!(result.is_err());
         }
         assert_eq!(census.now(), 0);
-        assert!(matches!(fail(&policy, missing).await, PolicyError::Failed(_)));
+        assert_matches!(fail(&policy, missing).await, PolicyError::Failed(_));
     });
 }
 

@@ -1,5 +1,6 @@
 //! A batcher that matches results to callers by key.
 
+use std::assert_matches;
 use std::future::pending;
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -35,7 +36,7 @@ async fn two_rows_for_one_key_fail_only_its_callers<R: Runtime>(rt: R) {
         futures::join!(orders.call(1), orders.call(2), orders.call(1), orders.call(3));
     assert_eq!((two.unwrap(), three.unwrap()), (Some("milk"), None));
     for error in [one.unwrap_err(), again.unwrap_err()] {
-        assert!(matches!(error, BatcherError::Mismatched { inputs: 1, results: 2 }), "{error:?}");
+        assert_matches!(error, BatcherError::Mismatched { inputs: 1, results: 2 });
         assert_eq!(error.to_string(), "the batch function returned 2 results for one input");
         assert!(!error.is_retryable());
     }
@@ -101,7 +102,7 @@ async fn an_anyhow_error_keeps_its_type_and_its_meaning<R: Runtime>(rt: R) {
 
     for id in [1, 2] {
         let error = user(id).await.unwrap_err();
-        assert!(matches!(find_cause(error.as_ref()), Some(ShopError::NoTable)));
+        assert_matches!(find_cause(error.as_ref()), Some(ShopError::NoTable));
         assert_eq!(GiveUp::is_in(error.as_ref()), id == 2);
     }
     let error = users.call(3).await.unwrap_err();
@@ -125,7 +126,7 @@ async fn a_panic_among_the_rows_fails_only_its_batch<R: Runtime>(rt: R) {
     let users = Batcher::builder_keyed(&rt, load).concurrency(1).timeout(LONG).build().unwrap();
 
     let error = users.call(13).await.unwrap_err();
-    assert!(matches!(error, BatcherError::Panicked { message } if message == "a corrupt row"));
+    assert_matches!(error, BatcherError::Panicked { message } if message == "a corrupt row");
     assert_eq!(users.call(1).await.unwrap(), Some(1));
 }
 

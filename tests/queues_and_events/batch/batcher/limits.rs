@@ -1,5 +1,6 @@
 //! A batcher's weight limit, timeout and shutdown.
 
+use std::assert_matches;
 use std::future::pending;
 use std::pin::pin;
 
@@ -143,7 +144,7 @@ async fn shutdown_sends_the_open_batch_and_waits_for_abandoned_ones<R: Runtime>(
 async fn a_timeout_bounds_the_shutdown<R: Runtime>(rt: R) {
     let batcher = echo(&rt).timeout(ms(5)).build().unwrap();
     let (hung, ()) = futures::join!(batcher.call(13), batcher.shutdown());
-    assert!(matches!(hung, Err(BatcherError::Elapsed(_))));
+    assert_matches!(hung, Err(BatcherError::Elapsed(_)));
 }
 
 #[test]

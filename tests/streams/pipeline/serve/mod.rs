@@ -6,6 +6,7 @@ mod fan_out;
 mod finite;
 mod ingestion;
 
+use std::assert_matches;
 use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
 use std::fmt;
@@ -364,7 +365,7 @@ async fn all_items_of_a_failed_batch_are_retried<R: Runtime>(rt: R) {
     let refused = endless.serve(&rt, &queue).await;
     assert_eq!((refused.end, refused.taken), (RunEnd::Failed, 0));
     let error = refused.into_result().expect_err("the setting should be rejected");
-    assert!(matches!(error, ServeError::Refused(_)), "{error}");
+    assert_matches!(error, ServeError::Refused(_));
     // The stages' `String` is not an `Error`.
     let error: Box<dyn Error + Send + Sync> = error.into_std().into();
     let text = mtaio::with_causes(&*error).to_string();

@@ -1,5 +1,6 @@
 //! Waiting for a cancellation, on every runtime.
 
+use std::assert_matches;
 use std::future::{pending, ready};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -153,7 +154,7 @@ async fn a_future_is_not_polled_after_the_cancellation<R: Runtime>(rt: R) {
         rt.yield_now().await;
     }
     token.cancel();
-    assert!(matches!(task.await, Ok(None)));
+    assert_matches!(task.await, Ok(None));
 
     let polls = Arc::new(AtomicUsize::new(0));
     let token = CancellationToken::new();
@@ -185,7 +186,7 @@ async fn a_future_that_completes_returns_its_value<R: Runtime>(rt: R) {
     let task = rt.spawn(async move { running.run_until_cancelled(passing.passed()).await });
     rt.yield_now().await;
     gate.open();
-    assert!(matches!(task.await, Ok(Some(()))));
+    assert_matches!(task.await, Ok(Some(())));
 }
 
 async fn an_already_cancelled_token_polls_nothing<R: Runtime>(_rt: R) {
@@ -213,8 +214,9 @@ async fn a_cancelled_future_is_dropped<R: Runtime>(rt: R) {
     rt.yield_now().await;
     assert!(!dropped());
     token.cancel();
-    assert!(
-        matches!(task.await, Ok((None, true))),
+    assert_matches!(
+        task.await,
+        Ok((None, true)),
         "the future should be dropped before the call returns"
     );
 }

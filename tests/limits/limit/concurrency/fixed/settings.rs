@@ -1,5 +1,6 @@
 //! Settings, and their effect.
 
+use std::assert_matches;
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -53,7 +54,7 @@ fn the_largest_numbers_add_up() {
         let mut waits = std::pin::pin!(limiter.acquire_many(u32::MAX));
         assert!(poll_with(waits.as_mut(), &wakes).is_pending());
         limiter.set_limit(1).unwrap();
-        assert!(matches!(poll_with(waits.as_mut(), &wakes), std::task::Poll::Ready(Err(_))));
+        assert_matches!(poll_with(waits.as_mut(), &wakes), std::task::Poll::Ready(Err(_)));
         assert_eq!(limiter.stats().in_use, u64::from(u32::MAX));
         limiter.set_limit(u32::MAX).unwrap();
         drop(all);
@@ -128,7 +129,7 @@ fn a_waiter_for_more_than_new_settings_allow_is_served_alone() {
         assert!(poll_with(Pin::new(&mut light), &wakes).is_pending());
         settings.limit = 3;
         limiter.apply(&settings).unwrap();
-        assert!(matches!(limiter.acquire_many(4).await, Err(AcquireError::Weight(_))));
+        assert_matches!(limiter.acquire_many(4).await, Err(AcquireError::Weight(_)));
         drop(held);
         let permit = heavy.await.unwrap();
         assert_eq!((permit.weight(), limiter.stats().in_use), (4, 4));

@@ -1,5 +1,6 @@
 //! A limiter has one timer, which does not depend on any waiting task.
 
+use std::assert_matches;
 use std::mem;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -31,7 +32,7 @@ fn a_thousand_waiters_share_one_timer() {
                 spawner.spawn(async move {
                     rt.sleep(ms(number)).await;
                     let late = waits.acquire().await.map(drop);
-                    assert!(matches!(late, Err(AcquireError::Elapsed(_))), "{late:?}");
+                    assert_matches!(late, Err(AcquireError::Elapsed(_)));
                     assert_eq!(rt.now(), start + ms(1_000 + number));
                 })
             })
@@ -86,7 +87,7 @@ fn other_waiters_time_out_even_if_the_first_was_leaked() {
         drop(dropped);
         rt.sleep(ms(20)).await;
         assert_eq!(wakes.each_ref().map(|wakes| wakes.count()), [1, 0, 1]);
-        assert!(matches!(poll_with(last.as_mut(), &wakes[2]), Poll::Ready(Err(_))));
+        assert_matches!(poll_with(last.as_mut(), &wakes[2]), Poll::Ready(Err(_)));
         // The forgotten waiter had not been granted anything.
         drop(held);
         assert_eq!(limiter.stats().in_use, 0);
@@ -190,7 +191,7 @@ fn a_panicking_waker_strands_no_waiter() {
         rt.sleep(ms(10)).await;
         assert_eq!(wakes.count(), 2);
         for waited in [&mut rude, &mut first, &mut second] {
-            assert!(matches!(poll_with(Pin::new(waited), &wakes), Poll::Ready(Err(_))));
+            assert_matches!(poll_with(Pin::new(waited), &wakes), Poll::Ready(Err(_)));
         }
     });
 }
