@@ -103,8 +103,9 @@ fn literal(code: &str) -> Option<Duration> {
     let (unit, rest) = code.split_once("Duration::from_")?.1.split_once('(')?;
     let number = rest.split_once(')')?.0.replace('_', "");
     match (unit, number.parse()) {
+        ("mins", Ok(minutes)) => Some(Duration::from_mins(minutes)),
         ("secs", Ok(seconds)) => Some(Duration::from_secs(seconds)),
         ("millis", Ok(millis)) => Some(Duration::from_millis(millis)),
-        _ => panic!("expected a number of seconds or milliseconds: {code}"),
+        _ => panic!("expected a number of minutes, seconds or milliseconds: {code}"),
     }
 }
