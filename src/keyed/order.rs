@@ -30,7 +30,7 @@ const MAX_NOTICED: usize = 50;
 
 impl Notice {
     /// Reports that the component needs attention. This is cheap enough to call on every failure.
-    pub fn give(&self) {
+    pub fn notify(&self) {
         if self.noticed.last.swap(self.number, Ordering::Relaxed) == self.number {
             return;
         }

@@ -181,7 +181,7 @@ fn policy_metrics() {
         retry.run(&rt, second).await.unwrap();
         retry.run(&rt, async |_: Attempt| Err::<(), _>("down")).await.unwrap_err();
         for event in [PolicyEvent::Limited, PolicyEvent::TimedOut { limit: ms(1) }] {
-            counts.hear(&event);
+            counts.on_event(&event);
         }
         let breaker = CircuitBreaker::builder(&rt).listener(counts.clone()).build();
         let breaker = breaker.unwrap();
@@ -439,7 +439,7 @@ fn metrics_for_each_failure_reason_and_run_outcome() {
         let counts = PolicyCounts::new();
         for (times, (reason, _)) in (1_u32..).zip(reasons) {
             let gave_up = PolicyEvent::GaveUp { attempt: Attempt::FIRST, reason };
-            (0..times).for_each(|_| counts.hear(&gave_up));
+            (0..times).for_each(|_| counts.on_event(&gave_up));
         }
 
         let numbers = pipeline::<()>().filter(|number: &u32| number % 2 == 1).build();

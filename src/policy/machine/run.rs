@@ -293,7 +293,7 @@ fn begin<E>(policy: &Shared<E>, stages: &Stages, context: &CallContext<'_>) -> b
         handover.limit_idle(timeout);
     }
 
-    let is_reported = stages.retry.is_none() && policy.listeners.listens();
+    let is_reported = stages.retry.is_none() && policy.listeners.is_enabled();
     if is_reported {
         deliver(&policy.listeners, &PolicyEvent::Attempt(Attempt::FIRST));
     }

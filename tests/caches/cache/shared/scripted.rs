@@ -97,7 +97,7 @@ impl Connection {
             if let Some(arrived) = arrived
                 && self.0.is_up.load(Ordering::SeqCst)
             {
-                self.0.listener.tell(arrived);
+                self.0.listener.send(arrived);
             }
         }
     }

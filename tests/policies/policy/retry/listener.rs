@@ -23,7 +23,7 @@ impl Journal {
 }
 
 impl Listener for Journal {
-    fn hear(&self, event: &PolicyEvent) {
+    fn on_event(&self, event: &PolicyEvent) {
         let line = match event {
             PolicyEvent::Attempt(attempt) => format!("attempt {}", attempt.number()),
             PolicyEvent::Retry { attempt, delay } => {
@@ -102,7 +102,7 @@ fn a_listener_may_reenter() {
 fn arc_and_unit_are_listeners() {
     let journal = Arc::new(Journal::default());
     let shared: Arc<dyn Listener> = Arc::clone(&journal) as _;
-    shared.hear(&PolicyEvent::Attempt(Attempt::FIRST));
+    shared.on_event(&PolicyEvent::Attempt(Attempt::FIRST));
     assert_eq!(journal.lines(), ["attempt 1"]);
-    assert!(shared.listens() && !().listens() && !Arc::new(()).listens());
+    assert!(shared.is_enabled() && !().is_enabled() && !Arc::new(()).is_enabled());
 }
