@@ -1,16 +1,15 @@
 use std::borrow::Borrow;
-use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 use crate::causes::MAX_NAME_BYTES;
-use crate::sync::lock;
+use crate::sync::{SortedMap, lock};
 
 /// Counts occurrences by key, to thin out a log. An emitter has no clock, so it logs whenever a
 /// count has doubled.
 pub(super) struct Counts<K>(Mutex<State<K>>);
 
 struct State<K> {
-    by_key: BTreeMap<K, u64>,
+    by_key: SortedMap<K, u64>,
     /// The count that all keys beyond [`MAX_KEYS`] share.
     others: u64,
 }
@@ -45,6 +44,6 @@ impl Counts<String> {
 
 impl<K> Default for Counts<K> {
     fn default() -> Self {
-        Self(Mutex::new(State { by_key: BTreeMap::new(), others: 0 }))
+        Self(Mutex::new(State { by_key: SortedMap::new(), others: 0 }))
     }
 }

@@ -6,7 +6,7 @@ use super::event::AnyEvent;
 use super::pattern::Pattern;
 use super::pattern_map::PatternMap;
 use super::select::Select;
-use crate::sync::Numbered;
+use crate::sync::{Numbered, sort_by_key};
 
 /// Up to this many patterns, matching each one is faster than a lookup in the index.
 const MAX_SCANNED: usize = 16;
@@ -70,7 +70,7 @@ impl History {
     pub(super) fn events(&self, select: &Select) -> Vec<AnyEvent> {
         let kept = self.candidates(select).into_iter().flat_map(|buffer| &buffer.events);
         let mut events: Vec<_> = kept.filter(|(_, event)| select.matches(event)).collect();
-        events.sort_by_key(|(number, _)| *number);
+        sort_by_key(&mut events, |(number, _)| *number);
         events.dedup_by_key(|(number, _)| *number);
         events.into_iter().map(|(_, event)| event.clone()).collect()
     }

@@ -5,7 +5,7 @@ use hashbrown::HashTable;
 use smallvec::SmallVec;
 
 use super::pattern::Pattern;
-use crate::sync::{KeyedState, Numbered, shrink_table, shrunk_to};
+use crate::sync::{KeyedState, Numbered, shrink_table, shrunk_to, sort_by_key};
 
 /// Values stored by pattern and looked up by name.
 ///
@@ -135,7 +135,7 @@ impl<V> Drop for Tree<V> {
             attached.extend(node.children.drain());
             detached.push(node);
         }
-        detached.sort_by_key(|node| node.values.first().map(|(number, _)| number));
+        sort_by_key(&mut detached, |node| node.values.first().map(|(number, _)| number));
     }
 }
 
@@ -163,7 +163,7 @@ impl<V: Clone> Node<V> {
             all.extend(node.values.iter());
             nodes.extend(node.children.iter().map(|node| &**node));
         }
-        all.sort_by_key(|(number, _)| *number);
+        sort_by_key(&mut all, |(number, _)| *number);
         all.into_iter().map(|(_, value)| value)
     }
 

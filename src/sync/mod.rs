@@ -12,6 +12,8 @@ mod shards;
 mod shrink;
 mod signal;
 mod slots;
+mod sort;
+mod sorted;
 mod waiters;
 mod wakers;
 
@@ -28,5 +30,7 @@ pub(crate) use self::shards::Shards;
 pub(crate) use self::shrink::{Shrink, shrink_table, shrunk_to};
 pub(crate) use self::signal::Signal;
 pub(crate) use self::slots::SlotSet;
+pub(crate) use self::sort::{sort_by, sort_by_key};
+pub(crate) use self::sorted::{SortedMap, SortedSet};
 pub(crate) use self::waiters::{Line, Waiter, poll_turn};
 pub(crate) use self::wakers::{Wakes, update};

@@ -1,23 +1,22 @@
 //! Tracks the metrics that are missing because they can't be read, as opposed to those that are gone.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use mtaio_runtime::Instant;
 
 use super::measure::{Context, Measure};
 use super::rule::Rule;
 use crate::monitor::collecting::system::{System, Unsupported};
 use crate::monitor::metrics::snapshot::Snapshot;
+use crate::sync::{SortedMap, SortedSet};
 
 /// The gaps in a monitor's readings. Only the system's metrics are named, which bounds the maps.
 #[derive(Default)]
 pub(super) struct Gaps {
     /// The metrics that the latest reading lacks, with the reasons.
-    causes: BTreeMap<&'static str, Unsupported>,
+    causes: SortedMap<&'static str, Unsupported>,
     /// The latest gap of each metric that has had one.
-    latest: BTreeMap<&'static str, Gap>,
+    latest: SortedMap<&'static str, Gap>,
     /// The metrics whose field the monitor's source has reported at least once.
-    supported: BTreeSet<&'static str>,
+    supported: SortedSet<&'static str>,
     /// The time of the latest reading that was overdue.
     stall_end: Option<Instant>,
 }
@@ -35,7 +34,7 @@ impl Gaps {
         self.causes.clone_from(&metrics.notes.unreadable);
         for (name, cause) in system.into_iter().flat_map(System::metrics) {
             match cause {
-                Some(cause) => _ = self.causes.insert(name, cause.clone()),
+                Some(cause) => self.causes.insert(name, cause.clone()),
                 None => _ = self.supported.insert(name),
             }
         }
@@ -47,8 +46,11 @@ impl Gaps {
         for gap in self.latest.values_mut().filter(|gap| **gap == Gap::Open) {
             *gap = Gap::Closed(at);
         }
-        let open = self.causes.keys().filter(|name| was_ours(*name));
-        self.latest.extend(open.map(|name| (*name, Gap::Open)));
+        for (name, _) in self.causes.iter() {
+            if was_ours(*name) {
+                self.latest.insert(name, Gap::Open);
+            }
+        }
     }
 
     /// Returns why the latest reading lacks a metric that `rule` reads, if it does.

@@ -1,6 +1,5 @@
 //! Tracks the series that are missing because their collector panics, as opposed to those that are gone.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use mtaio_runtime::Instant;
@@ -10,14 +9,15 @@ use super::measure::{Context, Measure};
 use super::rule::Rule;
 use crate::monitor::metrics::origin::Origin;
 use crate::monitor::metrics::snapshot::{ByLabels, Labels, Snapshot};
+use crate::sync::SortedMap;
 
 /// The latest outage of each collector that has panicked, by its id.
 #[derive(Default)]
-pub(super) struct Panics(BTreeMap<u64, Outage>);
+pub(super) struct Panics(SortedMap<u64, Outage>);
 
 struct Outage {
     /// The series of the collector's last report, by metric.
-    series: BTreeMap<Arc<str>, Vec<Labels>>,
+    series: SortedMap<Arc<str>, Vec<Labels>>,
     /// The first reading at which the collector no longer panicked.
     end: Option<Instant>,
 }
@@ -45,7 +45,7 @@ impl Panics {
         });
 
         let Some(previous) = previous else { return };
-        for id in panicked.difference(&previous.notes.panicked) {
+        for id in panicked.iter().filter(|id| !previous.notes.panicked.contains(*id)) {
             self.0.insert(*id, Outage { series: series_of(*id, previous), end: None });
         }
     }
@@ -67,12 +67,14 @@ impl Panics {
     }
 }
 
-fn series_of(id: u64, metrics: &Snapshot) -> BTreeMap<Arc<str>, Vec<Labels>> {
-    let mut series = BTreeMap::<_, Vec<_>>::new();
+fn series_of(id: u64, metrics: &Snapshot) -> SortedMap<Arc<str>, Vec<Labels>> {
+    let mut series = SortedMap::new();
     for family in &metrics.families {
         for sample in &family.samples {
             if matches!(&sample.origin, Origin::Collector(by) if by.collector == Some(id)) {
-                series.entry(Arc::clone(&family.name)).or_default().push(sample.labels.clone());
+                series
+                    .get_or_insert_with(Arc::clone(&family.name), Vec::new)
+                    .push(sample.labels.clone());
             }
         }
     }

@@ -1,6 +1,5 @@
 //! Raises an alert for each metric that a rule reads, but that has never existed.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -13,13 +12,14 @@ use super::rule::{Observation, Rule};
 use super::signal::Signal;
 use crate::monitor::collecting::late::LATE_METRICS;
 use crate::monitor::metrics::snapshot::{Kind, Labels, Snapshot};
+use crate::sync::SortedMap;
 
 /// How long a program may take to register a metric.
 const GRACE_PERIOD: Duration = Duration::from_mins(5);
 
 /// The metrics that no reading has had yet. One that has appeared once is known for good.
 #[derive(Default)]
-pub(super) struct UnknownMetrics(BTreeMap<(Arc<str>, Shape), Warning>);
+pub(super) struct UnknownMetrics(SortedMap<(Arc<str>, Shape), Warning>);
 
 /// What a signal needs its metric to be.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -47,7 +47,7 @@ impl UnknownMetrics {
                 Measure::RecentPercentile(..) => (Shape::Histogram, "histogram"),
                 _ => (Shape::Number, "counter or gauge"),
             };
-            self.0.entry((metric.into(), shape)).or_insert_with(|| {
+            self.0.get_or_insert_with((metric.into(), shape), || {
                 let name = rule.name();
                 let message =
                     format!("the rule `{name}` can't fire, because no {expected} has this name");

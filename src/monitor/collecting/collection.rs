@@ -11,6 +11,7 @@ use crate::monitor::metrics::histogram::HistogramValue;
 use crate::monitor::metrics::origin::{Component, Origin, Reporter};
 use crate::monitor::metrics::snapshot::{self, Family, Kind, Labels, Sample, Value};
 use crate::monitor::problems::problem::{Measure, Problem};
+use crate::sync::{SortedMap, SortedSet};
 
 pub(crate) type Families = BTreeMap<Arc<str>, Family>;
 
@@ -39,15 +40,15 @@ pub struct Collection {
 pub(crate) struct Notes {
     pub(crate) problems: Vec<Problem>,
     /// The sections, keyed by title.
-    pub(crate) sections: BTreeMap<&'static str, Shown>,
+    pub(crate) sections: SortedMap<&'static str, Shown>,
     /// The components that reported all of their nonzero counters.
     pub(crate) complete: BTreeSet<Arc<Component>>,
     /// The keys of each watched `PerKey` that omitted none, by the id of its collector.
-    pub(crate) keys: BTreeMap<Option<u64>, BTreeSet<Arc<str>>>,
+    pub(crate) keys: SortedMap<Option<u64>, SortedSet<Arc<str>>>,
     /// The metrics of the system that a collector may have omitted because it can't read them.
-    pub(crate) unreadable: BTreeMap<&'static str, Unsupported>,
+    pub(crate) unreadable: SortedMap<&'static str, Unsupported>,
     /// The ids of the collectors that panicked.
-    pub(crate) panicked: BTreeSet<u64>,
+    pub(crate) panicked: SortedSet<u64>,
 }
 
 /// The samples that were left out.
@@ -121,8 +122,8 @@ impl Collection {
 
     /// Shows the metrics that `report` reports as a separate table on the [live page](crate::monitor::Page).
     pub fn section(&mut self, section: &Section, report: impl FnOnce(&mut Self)) {
-        let new = || Shown { section: *section, metrics: BTreeSet::new() };
-        self.notes.sections.entry(section.title).or_insert_with(new);
+        let new = || Shown { section: *section, metrics: SortedSet::new() };
+        self.notes.sections.get_or_insert_with(section.title, new);
         let outer = self.section.replace(section.title);
         report(self);
         self.section = outer;
@@ -188,7 +189,7 @@ impl Collection {
         self.notes.panicked.extend(other.notes.panicked);
         for (title, mut shown) in other.notes.sections {
             let metrics = mem::take(&mut shown.metrics);
-            self.notes.sections.entry(title).or_insert_with(|| shown).metrics.extend(metrics);
+            self.notes.sections.get_or_insert_with(title, || shown).metrics.extend(metrics);
         }
         for (name, mut family) in other.families {
             match self.families.get_mut(&name) {

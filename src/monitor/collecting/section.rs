@@ -1,7 +1,8 @@
 //! Tables that other crates add to the live page.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
+
+use crate::sync::SortedSet;
 
 /// A table on the [live page](crate::monitor::Page) for your own kind of component, with one row per component.
 ///
@@ -63,5 +64,5 @@ impl Section {
 #[derive(Clone, Debug)]
 pub(crate) struct Shown {
     pub(crate) section: Section,
-    pub(crate) metrics: BTreeSet<Arc<str>>,
+    pub(crate) metrics: SortedSet<Arc<str>>,
 }

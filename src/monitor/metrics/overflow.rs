@@ -1,11 +1,11 @@
 //! The series of a family beyond its limits, which keep as many labels as there is room for.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use hashbrown::HashTable;
 
 use super::snapshot::{Labels, OVERFLOW, Sample, is_too_long};
+use crate::sync::SortedSet;
 
 /// The number of overflow series that each dropped label makes room for.
 const SERIES_PER_LABEL: usize = 200;
@@ -150,7 +150,7 @@ fn has_values(labels: &Labels, names: &[Arc<str>], values: &[&str]) -> bool {
 /// aren't `dropped` yet. A tie goes to the first.
 fn most_varied(names: &[Arc<str>], dropped: &[usize], series: &[&Labels]) -> usize {
     let distinct_values = |index: &usize| {
-        BTreeSet::from_iter(series.iter().map(|labels| labels.get(&names[*index]))).len()
+        SortedSet::from_iter(series.iter().map(|labels| labels.get(&names[*index]))).len()
     };
     let left = (0..names.len()).filter(|index| !dropped.contains(index));
     left.rev().max_by_key(distinct_values).unwrap_or_default()

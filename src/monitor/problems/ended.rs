@@ -10,6 +10,7 @@ use mtaio_runtime::Instant;
 use super::outage;
 use super::problem::{Id, Measure, Problem};
 use crate::monitor::metrics::snapshot::Snapshot;
+use crate::sync::{sort_by, sort_by_key};
 
 /// How many ended problems are kept.
 const MAX_EPISODES: usize = 100;
@@ -74,7 +75,7 @@ impl Ended {
         let gone = self.keep_outages(now, gone, metrics);
         if !gone.is_empty() {
             self.episodes.extend(gone.into_values().map(|active| active.end(now)));
-            self.episodes.sort_by_key(|episode| Reverse(episode.until));
+            sort_by_key(&mut self.episodes, |episode| Reverse(episode.until));
             self.trim();
         }
     }
@@ -139,10 +140,10 @@ impl Ended {
             (*repetitions, place)
         });
         let mut ranks: Vec<_> = ranks.collect();
-        ranks.sort_unstable();
+        sort_by(&mut ranks, Ord::cmp);
         ranks.truncate(MAX_EPISODES);
 
-        ranks.sort_unstable_by_key(|(_, place)| *place);
+        sort_by_key(&mut ranks, |(_, place)| *place);
         self.episodes = ranks.iter().map(|(_, place)| self.episodes[*place].clone()).collect();
     }
 }

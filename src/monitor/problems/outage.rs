@@ -4,11 +4,10 @@
 //! call to use as a probe, and it is half-open. It reports a different problem in the first and the
 //! last, and none in between, because a health check must let that call through.
 
-use std::collections::BTreeSet;
-
 use super::problem::Problem;
 use crate::monitor::alerts::alert::Severity;
 use crate::monitor::metrics::snapshot::{Labels, Snapshot};
+use crate::sync::SortedSet;
 
 pub(crate) const OPEN: &str = "is open and rejects calls";
 pub(crate) const HALF_OPEN: &str =
@@ -37,7 +36,7 @@ pub(super) fn awaiting_probe(outage: &Problem) -> Problem {
 }
 
 /// Returns the labels of the breakers that are open or half-open.
-pub(super) fn tripped_breakers(metrics: &Snapshot) -> BTreeSet<Labels> {
+pub(super) fn tripped_breakers(metrics: &Snapshot) -> SortedSet<Labels> {
     let states = metrics.family(STATE).into_iter().flat_map(|family| &family.samples);
     let current = states.filter(|state| state.value.as_f64() > 0.0).map(|state| &state.labels);
     let tripped =

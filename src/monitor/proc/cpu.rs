@@ -3,12 +3,12 @@
 //! A saturated container often uses slightly more than its quota between two samples, its limits
 //! can change, and CPUs can go offline. Rates would mistake the resulting dips for counter resets.
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use super::parse::CpuSet;
 use crate::monitor::collecting::system::Cpu;
+use crate::sync::SortedMap;
 
 /// The busy and idle time so far.
 #[derive(Debug, Default)]
@@ -24,7 +24,7 @@ pub(super) enum CpuSample {
     /// `online` has the times of each CPU in the set, by number.
     Set {
         set: CpuSet,
-        online: BTreeMap<u32, Cpu>,
+        online: SortedMap<u32, Cpu>,
     },
     /// `busy` is the time of the group.
     Quota {

@@ -1,14 +1,15 @@
 //! Reads the files that only some systems have, and tells a failure from an absence.
 
-use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use crate::sync::SortedSet;
+
 /// Remembers which optional files have been readable.
 #[derive(Debug, Default)]
 pub(super) struct OptionalFiles {
-    readable: BTreeSet<PathBuf>,
+    readable: SortedSet<PathBuf>,
 }
 
 impl OptionalFiles {
@@ -28,7 +29,7 @@ impl OptionalFiles {
             }
             Err(error) if !is_gone(&error) && self.readable.contains(path) => Err(error),
             Err(_) => {
-                self.readable.remove(path);
+                self.readable.retain(|known| known != path);
                 Ok(None)
             }
         }

@@ -1,7 +1,6 @@
 //! The recorded spans of a profiler, and their summary.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
 use std::fmt::{self, Write};
 use std::num::NonZeroU64;
 use std::time::Duration;
@@ -10,6 +9,7 @@ use mtaio_runtime::{Instant, TaskName};
 
 use crate::causes::{MAX_NAME_BYTES, short_name};
 use crate::format::name_cell;
+use crate::sync::{SortedMap, sort_by_key};
 
 /// Identifies a span of a profiler. Spans are numbered from 1 in the order they begin.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -160,12 +160,12 @@ pub(super) fn bounded(name: TaskName) -> TaskName {
 }
 
 /// Adds a span to the row of its name.
-pub(crate) fn add(names: &mut BTreeMap<String, NameSummary>, span: &SpanRecord) {
+pub(crate) fn add(names: &mut SortedMap<String, NameSummary>, span: &SpanRecord) {
     let mut name = span.name.to_string();
     if names.len() >= 1_000 && !names.contains_key(&name) {
         "(others)".clone_into(&mut name);
     }
-    let row = names.entry(name).or_default();
+    let row = names.get_or_insert_with(name, NameSummary::default);
     row.spans += 1;
     row.running += u64::from(span.outcome == Outcome::Running);
     row.polls = row.polls.saturating_add(span.polls);
@@ -176,12 +176,12 @@ pub(crate) fn add(names: &mut BTreeMap<String, NameSummary>, span: &SpanRecord) 
 }
 
 impl Summary {
-    pub(crate) fn new(mut names: BTreeMap<String, NameSummary>, running: &[SpanRecord]) -> Self {
+    pub(crate) fn new(mut names: SortedMap<String, NameSummary>, running: &[SpanRecord]) -> Self {
         running.iter().for_each(|span| add(&mut names, span));
         let named = names.into_iter().map(|(name, row)| NameSummary { name, ..row });
         let mut names: Vec<_> = named.collect();
         // The sort is stable, so ties stay in name order.
-        names.sort_by_key(|row| Reverse((row.busy, row.idle)));
+        sort_by_key(&mut names, |row| Reverse((row.busy, row.idle)));
         Self { names }
     }
 

@@ -7,13 +7,14 @@ use mtaio_runtime::Instant;
 
 use super::span::{SpanId, SpanRecord};
 use crate::monitor::metrics::export::Quoted;
+use crate::sync::sort_by_key;
 
 /// Writes spans in Chrome's trace event format, in JSON, which Perfetto opens.
 ///
 /// A span goes on its parent's track if it fits below the parent. Otherwise it gets its own track, with an arrow from
 /// the parent. The format calls tracks "threads".
 pub(super) fn chrome_trace(mut spans: Vec<SpanRecord>, dropped: u64) -> String {
-    spans.sort_unstable_by_key(|span| (span.begun, span.id));
+    sort_by_key(&mut spans, |span| (span.begun, span.id));
     let indices = spans.iter().enumerate().map(|(index, span)| (span.id, index));
     let indices: HashMap<SpanId, usize> = indices.collect();
     let title = |of: &str, track: usize, name: &str| {

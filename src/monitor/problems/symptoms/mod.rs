@@ -19,7 +19,7 @@ use self::checks::CHECKS;
 use self::course::Course;
 use super::problem::Problem;
 use crate::monitor::metrics::snapshot::{Labels, Snapshot};
-use crate::sync::Shrink;
+use crate::sync::{Shrink, sort_by_key};
 
 /// Work must make no progress for this long. Failures are forgotten after the same time.
 const PATIENCE: Duration = Duration::from_mins(5);
@@ -66,7 +66,7 @@ impl Symptoms {
                 }
             }
         }
-        self.found.sort_by_key(|symptom| Reverse(symptom.severity));
+        sort_by_key(&mut self.found, |symptom| Reverse(symptom.severity));
 
         self.known.retain(|_, known| known.seen == Some(now));
         self.known.shrink_after_peak();

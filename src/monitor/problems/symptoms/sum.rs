@@ -1,8 +1,9 @@
 //! Adds up the series of each component.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use crate::monitor::metrics::snapshot::{Labels, Sample, Snapshot};
+use crate::sync::SortedSet;
 
 /// The series of a component that differ only in these labels are added up.
 const CALL_LABELS: [&str; 7] = [
@@ -69,7 +70,7 @@ pub(super) fn by_component<'a>(
     }
 
     // Several sums may read one metric, whose series must still be listed only once.
-    let names: BTreeSet<_> = others.iter().flat_map(|sum| sum.metrics).copied().collect();
+    let names: SortedSet<_> = others.iter().flat_map(|sum| sum.metrics).copied().collect();
     let names = names.into_iter().filter(|name| !required.metrics.contains(name));
     for (name, sample) in names.flat_map(series_of) {
         if let Some(component) = components.get_mut(&component(&sample.labels)) {
