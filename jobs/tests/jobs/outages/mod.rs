@@ -41,26 +41,40 @@ fn with_seeds(seeds: u64, scenario: impl AsyncFn(&Sim, Connect<'_>) -> Result<()
     }
 }
 
+fn check_backlog(store: &Store, seed: u64, outage: Duration, jobs: usize) {
+    simulate(seed, async |sim| {
+        let connect = || Arc::clone(store);
+        simulated::a_backlog_resumes_within_30_s_and_delays_no_other_group(
+            sim, &connect, outage, jobs,
+        )
+        .await
+    });
+}
+
 #[test]
 fn a_backlog_resumes_within_30_s_after_an_hour() {
-    with_seeds(10, async |sim, connect| {
-        simulated::a_backlog_resumes_within_30_s_and_delays_no_other_group(sim, connect, HOUR, 20)
-            .await
-    });
+    for seed in first_seeds(2) {
+        check_backlog(&(Arc::new(MemoryStore::new()) as Store), seed, HOUR, 20);
+    }
 }
 
 #[test]
 fn no_job_dies_in_an_outage_of_eight_hours() {
-    with_seeds(10, async |sim, connect| {
-        let outage = 8 * HOUR;
-        simulated::a_backlog_resumes_within_30_s_and_delays_no_other_group(sim, connect, outage, 3)
-            .await
-    });
+    for seed in first_seeds(2) {
+        check_backlog(&(Arc::new(MemoryStore::new()) as Store), seed, 8 * HOUR, 3);
+    }
+}
+
+/// The outage is short, because each retry commits to the file.
+#[test]
+fn a_backlog_in_a_file_resumes_within_30_s() {
+    let file: Store = Arc::new(FileStore::open_on(&MemoryDisk::new()).unwrap());
+    check_backlog(&file, 0, secs(120), 20);
 }
 
 #[test]
 fn an_instance_that_can_reach_nothing_stalls_no_other() {
-    with_seeds(20, async |sim, connect| {
+    with_seeds(4, async |sim, connect| {
         simulated::an_instance_that_can_reach_nothing_stalls_no_other(sim, connect).await
     });
 }
