@@ -5,6 +5,7 @@
 #![allow(clippy::expect_used, reason = "a test may fail")]
 
 mod checker;
+mod circles;
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -6,8 +6,8 @@ use std::time::Duration;
 use percent_encoding::percent_decode_str;
 
 use super::json::{delay_reason_name, state_name};
+use super::parameters::{check_name, parameters, parse_choice};
 use super::reply::Failure;
-use super::route::{UNFINISHED, check_name, parameters, parse_choice};
 use crate::queue::Shared;
 use crate::queue::error_search::ErrorSearch;
 use crate::select::{Action, Criteria};
@@ -40,6 +40,10 @@ const NARROWING: [&str; 17] = [
     "queue",
     "kind",
 ];
+
+/// The states in which a job has not ended, in the order in which a list without a state goes through them.
+pub(super) const UNFINISHED: [JobState; 4] =
+    [JobState::Running, JobState::Waiting, JobState::Delayed, JobState::Dead];
 
 pub(super) const DELAY_REASONS: [DelayReason; 4] = [
     DelayReason::Scheduled,

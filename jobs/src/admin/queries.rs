@@ -7,9 +7,10 @@ use futures_util::future::{join_all, try_join};
 use mtaio_runtime::{Instant, Runtime};
 use serde_json::{Value, json};
 
+use super::filters::UNFINISHED;
 use super::json::{self, state_name};
 use super::reply::{Failure, within};
-use super::route::{JobList, Query, UNFINISHED, invalid_position};
+use super::route::{JobList, Query, invalid_position};
 use super::schedules;
 use crate::queue::Shared;
 use crate::queue::list::MAX_LIMIT;

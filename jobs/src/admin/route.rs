@@ -1,26 +1,21 @@
 //! Parses and validates the path and the query of a request.
 
 use http::Uri;
-use percent_encoding::percent_decode_str;
 
-use super::filters::{Filters, parse_criteria, reject_filters};
+use super::filters::{Filters, UNFINISHED, parse_criteria, reject_filters};
 use super::json::{bulk_action_name, state_name};
+use super::parameters::{check_name, decode, parameters, parse_choice};
 use super::plan::Plan;
 use super::reply::Failure;
 use crate::JobState;
 use crate::queue::list::MAX_LIMIT;
 use crate::select::{self, Criteria};
 
-/// The longest queue name, job id or group name, in bytes.
-const MAX_NAME: usize = 200;
 /// The longest position in a list: what a store may return, and a state before it.
 const MAX_POSITION: usize = 2_010;
 const DEFAULT_JOBS: usize = 100;
 const DEFAULT_GROUPS: usize = 20;
 
-/// The states in which a job has not ended, in the order in which a list without a state goes through them.
-pub(super) const UNFINISHED: [JobState; 4] =
-    [JobState::Running, JobState::Waiting, JobState::Delayed, JobState::Dead];
 const FINISHED: [JobState; 3] = [JobState::Succeeded, JobState::Cancelled, JobState::Ended];
 
 const BULK_ACTIONS: [select::Action; 4] =
@@ -95,7 +90,7 @@ impl Route {
     }
 
     fn recognize(uri: &Uri) -> Result<Self, Failure> {
-        let path = uri.path().strip_suffix('/').unwrap_or(uri.path());
+        let path = uri.path().trim_suffix('/');
         // The longest route has five segments, so a sixth one matches nothing.
         let segments: Vec<&str> = path.split('/').skip(1).take(6).collect();
         let (queue, rest) = match segments[..] {
@@ -177,40 +172,10 @@ pub(super) fn invalid_position(after: &str) -> Failure {
     Failure::invalid("after", after, "the `next` of the previous page of this list")
 }
 
-pub(super) fn parse_choice<T: Copy>(
-    field: &str,
-    name: &str,
-    allowed: &[T],
-    name_of: fn(T) -> &'static str,
-) -> Result<T, Failure> {
-    allowed.iter().copied().find(|choice| name_of(*choice) == name).ok_or_else(|| {
-        let names: Vec<&str> = allowed.iter().copied().map(name_of).collect();
-        Failure::invalid(field, name, format_args!("one of {}", names.join(", ")))
-    })
-}
-
 fn parse_limit(text: Option<String>, default: usize) -> Result<usize, Failure> {
     let Some(text) = text else { return Ok(default) };
     let limit = text.parse().ok().filter(|limit| (1..=MAX_LIMIT).contains(limit));
     limit.ok_or_else(|| Failure::invalid("limit", &text, format_args!("1 to {MAX_LIMIT}")))
-}
-
-/// Returns the values of these parameters. An empty value counts as none, and any other parameter is an error.
-pub(super) fn parameters<const N: usize>(
-    query: &str,
-    names: [&str; N],
-) -> Result<[Option<String>; N], Failure> {
-    let mut values = [const { None }; N];
-    for pair in query.split('&').filter(|pair| !pair.is_empty()) {
-        let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        let index = names.iter().position(|known| *known == name).ok_or_else(|| {
-            Failure::invalid("parameter", name, format_args!("one of {}", names.join(", ")))
-        })?;
-        if values[index].replace(decode(name, &value.replace('+', " "))?).is_some() {
-            return Err(Failure::invalid("parameter", name, "it only once"));
-        }
-    }
-    Ok(values.map(|value| value.filter(|value| !value.is_empty())))
 }
 
 fn name_in_path(field: &str, segment: &str) -> Result<String, Failure> {
@@ -218,19 +183,5 @@ fn name_in_path(field: &str, segment: &str) -> Result<String, Failure> {
     match segment {
         "=." | "=.." => Ok(segment[1..].to_owned()),
         _ => check_name(field, decode(field, segment)?),
-    }
-}
-
-pub(super) fn check_name(field: &str, name: String) -> Result<String, Failure> {
-    if (1..=MAX_NAME).contains(&name.len()) {
-        return Ok(name);
-    }
-    Err(Failure::invalid(field, &name, format_args!("1 to {MAX_NAME} bytes")))
-}
-
-fn decode(field: &str, text: &str) -> Result<String, Failure> {
-    match percent_decode_str(text).decode_utf8() {
-        Ok(decoded) => Ok(decoded.into_owned()),
-        Err(_) => Err(Failure::invalid(field, text, "percent-encoded UTF-8")),
     }
 }

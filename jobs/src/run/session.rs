@@ -8,11 +8,12 @@ use futures_util::FutureExt;
 use futures_util::future::{Either, select};
 use mtaio_runtime::{Ambient, RuntimeExt, Task};
 
-use super::keeper::{Keeper, Until};
+use super::keeper::Keeper;
 use super::link::Link;
 use super::pool::Member;
 use super::report::RunReport;
 use super::retention::Retention;
+use super::until::Until;
 use crate::queue::Shared;
 
 /// Keeps a [`Keeper`] running. Dropping it signals that the run has ended.

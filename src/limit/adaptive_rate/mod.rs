@@ -3,4 +3,5 @@
 pub(super) mod adaptive_rate_limiter;
 mod in_use;
 mod resources;
+pub(super) mod rule;
 mod shared_budget;

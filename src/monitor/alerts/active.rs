@@ -6,7 +6,7 @@ use mtaio_runtime::Instant;
 
 use super::alert::{Alert, AlertState};
 use super::rule::{Observation, Rule};
-use crate::monitor::metrics::snapshot::{Labels, Pair};
+use crate::monitor::metrics::labels::{Labels, Pair};
 
 /// How much longer an alert fires if its rule can't read a metric. Without a limit, a source that
 /// has lost a field for good would never resolve it. A pending alert is kept for as long.

@@ -8,8 +8,9 @@ use mtaio_runtime::Instant;
 use super::history::PARTS;
 use super::measure::{Context, Measure};
 use super::rule::Rule;
+use crate::monitor::metrics::labels::{ByLabels, Labels};
 use crate::monitor::metrics::origin::Origin;
-use crate::monitor::metrics::snapshot::{ByLabels, Labels, Snapshot};
+use crate::monitor::metrics::snapshot::Snapshot;
 
 /// The latest outage of each collector that has panicked, by its id.
 #[derive(Default)]

@@ -12,7 +12,9 @@ use super::measure::{Context, Measure};
 use super::rule::{Observation, Rule};
 use super::signal::Signal;
 use crate::monitor::collecting::late::LATE_METRICS;
-use crate::monitor::metrics::snapshot::{Kind, Labels, Snapshot};
+use crate::monitor::metrics::kind::Kind;
+use crate::monitor::metrics::labels::Labels;
+use crate::monitor::metrics::snapshot::Snapshot;
 
 /// How long a program may take to register a metric.
 const GRACE_PERIOD: Duration = Duration::from_mins(5);

@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 use std::sync::Arc;
 
+use super::notes::Notes;
 use super::section::{Section, Shown};
-use super::system::Unsupported;
 use crate::config::ConfigError;
 use crate::monitor::metrics::histogram::HistogramValue;
+use crate::monitor::metrics::kind::Kind;
+use crate::monitor::metrics::labels::Labels;
 use crate::monitor::metrics::origin::{Component, Origin, Reporter};
-use crate::monitor::metrics::snapshot::{self, Family, Kind, Labels, Sample, Value};
+use crate::monitor::metrics::snapshot::{self, Family, Sample, Value};
 use crate::monitor::problems::problem::{Measure, Problem};
 
 pub(crate) type Families = BTreeMap<Arc<str>, Family>;
@@ -32,22 +34,6 @@ pub struct Collection {
     section: Option<&'static str>,
     pub(super) reporter: Reporter,
     pub(crate) notes: Notes,
-}
-
-/// What collectors report besides metrics, for the live page and the monitor.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Notes {
-    pub(crate) problems: Vec<Problem>,
-    /// The sections, keyed by title.
-    pub(crate) sections: BTreeMap<&'static str, Shown>,
-    /// The components that reported all of their nonzero counters.
-    pub(crate) complete: BTreeSet<Arc<Component>>,
-    /// The keys of each watched `PerKey` that omitted none, by the id of its collector.
-    pub(crate) keys: BTreeMap<Option<u64>, BTreeSet<Arc<str>>>,
-    /// The metrics of the system that a collector may have omitted because it can't read them.
-    pub(crate) unreadable: BTreeMap<&'static str, Unsupported>,
-    /// The ids of the collectors that panicked.
-    pub(crate) panicked: BTreeSet<u64>,
 }
 
 /// The samples that were left out.

@@ -1,12 +1,10 @@
-//! Decides whether a series that appears between two readings began at zero.
+//! Where a series comes from, which shows whether one that appears between readings began at zero.
 //!
 //! A missing series isn't always zero: its component may not have been watched yet, its collector
 //! may have panicked, or it may have been over the series limit. Counting its total as growth would
 //! raise a false alert.
 
 use std::sync::Arc;
-
-use super::snapshot::{Family, Kind, Sample, Snapshot};
 
 /// Where a series comes from.
 #[derive(Clone, Debug)]
@@ -33,20 +31,4 @@ pub(crate) struct Reporter {
 pub(crate) struct Component {
     pub(crate) collector: Option<u64>,
     pub(crate) labels: Vec<(String, String)>,
-}
-
-impl Snapshot {
-    /// Returns whether a series of a later snapshot is missing here because it was still zero.
-    pub(crate) fn predates(&self, family: &Family, sample: &Sample) -> bool {
-        let is_complete = match &sample.origin {
-            Origin::Registry => true,
-            Origin::Collector(Reporter { collector, key, component }) => {
-                let keys = self.notes.keys.get(collector).zip(key.as_ref());
-                let is_new_key = keys.is_some_and(|(keys, key)| !keys.contains(key));
-                is_new_key || component.as_ref().is_some_and(|it| self.notes.complete.contains(it))
-            }
-        };
-        let find = |known: &Family| known.find(|it| it.labels.cmp(&sample.labels)).is_some();
-        is_complete && family.kind != Kind::Gauge && !self.family(&family.name).is_some_and(find)
-    }
 }

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use hashbrown::HashTable;
 
-use super::snapshot::{Labels, OVERFLOW, Sample, is_too_long};
+use super::labels::{Labels, OVERFLOW};
+use super::snapshot::{Sample, is_too_long};
 
 /// The number of overflow series that each dropped label makes room for.
 const SERIES_PER_LABEL: usize = 200;

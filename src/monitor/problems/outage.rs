@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 
 use super::problem::Problem;
 use crate::monitor::alerts::alert::Severity;
-use crate::monitor::metrics::snapshot::{Labels, Snapshot};
+use crate::monitor::metrics::labels::Labels;
+use crate::monitor::metrics::snapshot::Snapshot;
 
 pub(crate) const OPEN: &str = "is open and rejects calls";
 pub(crate) const HALF_OPEN: &str =

@@ -9,7 +9,7 @@ use mtaio_runtime::Instant;
 
 use crate::format::Isolated;
 use crate::monitor::alerts::alert::Severity;
-use crate::monitor::metrics::snapshot::Labels;
+use crate::monitor::metrics::labels::Labels;
 
 /// Something that needs attention now, such as a circuit breaker that is open. The
 /// [live page](crate::monitor::Page) lists it first, and [`Page::problems`](crate::monitor::Page::problems) returns it.

@@ -2,10 +2,12 @@
 
 mod abort;
 pub(super) mod context;
+pub(super) mod counts;
 pub(super) mod dispose;
 pub(super) mod follow;
 pub(super) mod holding;
 pub(super) mod link;
+pub(super) mod run_end;
 pub(super) mod stream;
 pub(super) mod ticket;
 pub(super) mod timing;

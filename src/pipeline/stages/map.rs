@@ -8,7 +8,8 @@ use pin_project_lite::pin_project;
 
 use crate::contain::contain;
 use crate::pipeline::error::Fault;
-use crate::pipeline::flow::context::{End, Place, RunContext, Tracked};
+use crate::pipeline::flow::context::{Place, RunContext, Tracked};
+use crate::pipeline::flow::counts::End;
 use crate::pipeline::flow::dispose::dispose;
 use crate::pipeline::flow::link::{Link, Named, Outline};
 use crate::pipeline::flow::stream::{ItemStream, Items};

@@ -4,7 +4,8 @@ use super::on_error::{Fail, Letter, Skip, Tolerate};
 use crate::callback::Callback;
 use crate::contain::Contained;
 use crate::pipeline::error::Fault;
-use crate::pipeline::flow::context::{End, Place, RunContext};
+use crate::pipeline::flow::context::{Place, RunContext};
+use crate::pipeline::flow::counts::End;
 use crate::pipeline::flow::dispose::dispose;
 use crate::pipeline::flow::ticket::Ticket;
 

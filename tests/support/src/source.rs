@@ -12,14 +12,19 @@ pub struct Token {
 /// A path in the source, with all segments.
 #[derive(Debug)]
 pub struct Path {
-    segments: Vec<String>,
+    pub segments: Vec<String>,
     alias: Option<String>,
     /// The number of inline modules around it.
-    depth: usize,
+    pub depth: usize,
     pub line: usize,
 }
 
 impl Path {
+    /// The name that an import of this path defines.
+    pub fn name(&self) -> Option<&String> {
+        self.alias.as_ref().or(self.segments.last())
+    }
+
     /// The segment after the crate's root, if the path goes through it. `depth` is the depth of the file's
     /// module.
     pub fn below_root(&self, depth: usize) -> Option<&str> {
@@ -44,8 +49,7 @@ pub fn exports(root: &[Token]) -> BTreeMap<String, String> {
     for (_, path) in uses(root).filter(|(exported, _)| *exported) {
         let home =
             path.segments.iter().find(|segment| !matches!(segment.as_str(), "crate" | "self"));
-        let name = path.alias.as_ref().or(path.segments.last());
-        if let (Some(name), Some(home)) = (name, home) {
+        if let (Some(name), Some(home)) = (path.name(), home) {
             names.insert(name.clone(), home.clone());
         }
     }
@@ -61,7 +65,12 @@ pub fn globs(tokens: &[Token]) -> Vec<usize> {
 
 /// All paths, in imports and in code.
 pub fn paths(tokens: &[Token]) -> Vec<Path> {
-    let mut found: Vec<Path> = uses(tokens).map(|(_, path)| path).collect();
+    uses(tokens).map(|(_, path)| path).chain(inline_paths(tokens)).collect()
+}
+
+/// The paths outside imports that start with `crate`, `super` or `self`.
+pub fn inline_paths(tokens: &[Token]) -> Vec<Path> {
+    let mut found = Vec::new();
     let mut reader = Reader::new(tokens);
     while let Some(token) = reader.next() {
         match token.text.as_str() {
@@ -85,7 +94,7 @@ pub fn paths(tokens: &[Token]) -> Vec<Path> {
 }
 
 /// The paths of all imports, and whether they are exported.
-fn uses(tokens: &[Token]) -> impl Iterator<Item = (bool, Path)> {
+pub fn uses(tokens: &[Token]) -> impl Iterator<Item = (bool, Path)> {
     let mut found = Vec::new();
     let mut reader = Reader::new(tokens);
     let mut exported = false;

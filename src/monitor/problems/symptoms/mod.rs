@@ -18,7 +18,8 @@ use mtaio_runtime::Instant;
 use self::checks::CHECKS;
 use self::course::Course;
 use super::problem::Problem;
-use crate::monitor::metrics::snapshot::{Labels, Snapshot};
+use crate::monitor::metrics::labels::Labels;
+use crate::monitor::metrics::snapshot::Snapshot;
 use crate::sync::Shrink;
 
 /// Work must make no progress for this long. Failures are forgotten after the same time.

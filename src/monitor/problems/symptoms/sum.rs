@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::monitor::metrics::snapshot::{Labels, Sample, Snapshot};
+use crate::monitor::metrics::labels::Labels;
+use crate::monitor::metrics::snapshot::{Sample, Snapshot};
 
 /// The series of a component that differ only in these labels are added up.
 const CALL_LABELS: [&str; 7] = [

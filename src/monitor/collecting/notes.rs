@@ -1,0 +1,25 @@
+//! What a reading holds besides its metrics.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use super::section::Shown;
+use super::system::Unsupported;
+use crate::monitor::metrics::origin::Component;
+use crate::monitor::problems::problem::Problem;
+
+/// What collectors report besides metrics, for the live page and the monitor.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Notes {
+    pub(crate) problems: Vec<Problem>,
+    /// The sections, keyed by title.
+    pub(crate) sections: BTreeMap<&'static str, Shown>,
+    /// The components that reported all of their nonzero counters.
+    pub(crate) complete: BTreeSet<Arc<Component>>,
+    /// The keys of each watched `PerKey` that omitted none, by the id of its collector.
+    pub(crate) keys: BTreeMap<Option<u64>, BTreeSet<Arc<str>>>,
+    /// The metrics of the system that a collector may have omitted because it can't read them.
+    pub(crate) unreadable: BTreeMap<&'static str, Unsupported>,
+    /// The ids of the collectors that panicked.
+    pub(crate) panicked: BTreeSet<u64>,
+}
