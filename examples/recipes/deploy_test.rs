@@ -20,8 +20,6 @@ use mtaio::{CancellationToken, RuntimeExt};
 use mtaio_jobs::{Job, JobExt, JobQueue, MemoryStore};
 use mtaio_sim::Sim;
 
-const MINUTE: Duration = Duration::from_mins(1);
-
 /// Your mock. It records the amount of each refund, or `None` for a whole order.
 type Bank = Arc<Mutex<Vec<Option<u64>>>>;
 
@@ -41,7 +39,7 @@ mod old {
 
     pub(crate) async fn refund(job: Job<Refund>, bank: Bank) -> Result<()> {
         job.step("pay", |_| pay(&bank, None)).await?;
-        Ok(job.sleep("settle", 2 * MINUTE).await?)
+        Ok(job.sleep("settle", Duration::from_mins(2)).await?)
     }
 }
 
@@ -62,7 +60,7 @@ mod new {
 
     pub(crate) async fn refund(job: Job<Refund>, bank: Bank) -> Result<()> {
         job.step("pay", |_| pay(&bank, job.cents)).await?;
-        Ok(job.sleep("settle", 2 * MINUTE).await?)
+        Ok(job.sleep("settle", Duration::from_mins(2)).await?)
     }
 }
 
@@ -94,7 +92,7 @@ async fn check(rt: Sim, plan: [Release; 3]) -> Result<()> {
 
     // The release changes while the job sleeps.
     let bank = Bank::default();
-    for (release, time) in [(starts, MINUTE), (finishes, 2 * MINUTE)] {
+    for (release, time) in [(starts, Duration::from_mins(1)), (finishes, Duration::from_mins(2))] {
         let stop = CancellationToken::new();
         stop.cancel_on(&rt, rt.sleep(time));
         let report = match release {

@@ -15,7 +15,6 @@ use mtaio::{GiveUp, ResourceScope, Runtime, TtlCache};
 use reqwest::Client;
 
 const SECOND: Duration = Duration::from_secs(1);
-const HOUR: Duration = Duration::from_hours(1);
 
 struct Prices {
     cache: TtlCache<String, Option<u32>>,
@@ -29,7 +28,7 @@ impl Prices {
             .default_ttl(10 * SECOND)
             // A `None` removes the item's price, and isn't stored itself.
             .ttl_of(|_item, price| price.is_none().then_some(Duration::ZERO))
-            .stale_on_error(2 * HOUR) // Serves an expired price if its reload fails.
+            .stale_on_error(Duration::from_hours(2)) // Serves an expired price if its reload fails.
             .soft_timeout(SECOND / 2) // Also serves it if the reload takes longer than this.
             .error_ttl(15 * SECOND) // Keeps one broken item from opening the breaker for all.
             .build(rt)?;

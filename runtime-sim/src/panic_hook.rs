@@ -1,4 +1,5 @@
 use std::cell::RefCell;
+use std::mem::DropGuard;
 use std::panic::{self, PanicHookInfo};
 use std::sync::Once;
 
@@ -32,13 +33,8 @@ pub(crate) fn without_output<T>(f: impl FnOnce() -> T) -> (T, Vec<Origin>) {
         }));
     });
 
-    struct Reset(Option<Vec<Origin>>);
-    impl Drop for Reset {
-        fn drop(&mut self) {
-            QUIET.set(self.0.take());
-        }
-    }
-    let _reset = Reset(QUIET.replace(Some(Vec::new())));
+    let outer = QUIET.replace(Some(Vec::new()));
+    let _restore = DropGuard::new(outer, |outer| QUIET.set(outer));
     let output = f();
     (output, QUIET.take().unwrap_or_default())
 }

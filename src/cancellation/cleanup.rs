@@ -3,7 +3,7 @@
 
 use std::cell::RefCell;
 use std::future::poll_fn;
-use std::mem::ManuallyDrop;
+use std::mem::{DropGuard, ManuallyDrop};
 use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -45,17 +45,12 @@ pub fn delay_shutdown(done: &CancellationToken) {
 impl Cleanups {
     /// Runs `task`, and collects the cleanups that it registers.
     pub(crate) async fn collect_from(self, task: impl Future<Output = ()>) {
-        struct Restore(Option<Cleanups>);
-
-        impl Drop for Restore {
-            fn drop(&mut self) {
-                CURRENT.with(|current| current.replace(self.0.take()));
-            }
-        }
-
         let mut task = pin!(task);
         poll_fn(|cx| {
-            let _restore = Restore(CURRENT.with(|current| current.replace(Some(self.clone()))));
+            let outer = CURRENT.with(|current| current.replace(Some(self.clone())));
+            let _restore = DropGuard::new(outer, |outer| {
+                CURRENT.with(|current| current.replace(outer));
+            });
             task.as_mut().poll(cx)
         })
         .await;

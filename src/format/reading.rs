@@ -6,7 +6,7 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::mem::ManuallyDrop;
+use std::mem::{DropGuard, ManuallyDrop};
 
 use super::Refusal;
 use crate::causes::for_log;
@@ -67,19 +67,15 @@ pub(crate) fn read_file<T, E>(
 }
 
 fn noting<T>(notes: Notes, parse: impl Fn() -> T) -> (T, Notes) {
-    /// Restores the previous notes, even if `parse` panics.
-    struct Earlier(Option<Notes>);
+    // Restore the previous notes even if `parse` panics.
+    let earlier = NOTES.with(|current| current.replace(Some(notes)));
+    let restore = DropGuard::new(earlier, |earlier| {
+        NOTES.with(|current| current.replace(earlier));
+    });
 
-    impl Drop for Earlier {
-        fn drop(&mut self) {
-            NOTES.with(|current| current.replace(self.0.take()));
-        }
-    }
-
-    let earlier = Earlier(NOTES.with(|current| current.replace(Some(notes))));
     let parsed = parse();
     let notes = NOTES.with(|current| current.take()).unwrap_or_default();
-    drop(earlier);
+    drop(restore);
     (parsed, notes)
 }
 

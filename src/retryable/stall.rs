@@ -14,7 +14,7 @@ thread_local! {
 /// before its next poll, that counts as a failure of its endpoint.
 #[cfg(feature = "http")]
 pub fn report_stalled_connect() {
-    REPORTS.set(REPORTS.get().wrapping_add(1));
+    REPORTS.update(|reports| reports.wrapping_add(1));
 }
 
 /// Runs `poll`, and also returns whether it has reported a stalled connect.

@@ -254,7 +254,7 @@ struct Address(usize);
 
 impl PartialEq for Address {
     fn eq(&self, other: &Self) -> bool {
-        COMPARISONS.set(COMPARISONS.get() + 1);
+        COMPARISONS.update(|count| count + 1);
         self.0 == other.0
     }
 }

@@ -22,7 +22,7 @@ async fn coffee(shop: &Shop<impl Runtime>) -> Option<u32> {
 }
 
 async fn raise_price(emitter: &EventEmitter, change: PricesChanged) {
-    PRICE.set(PRICE.get() + 1);
+    PRICE.update(|price| price + 1);
     assert!(emitter.emit(change).await.is_ok());
 }
 

@@ -61,7 +61,7 @@ pub(crate) fn has_undo_tag(bytes: &[u8]) -> bool {
 }
 
 fn without_undo_tag(bytes: &[u8]) -> &[u8] {
-    bytes.strip_prefix(&[UNDO]).unwrap_or(bytes)
+    bytes.trim_prefix(&[UNDO])
 }
 
 fn mismatch(name: &str, reason: &str) -> JobError {

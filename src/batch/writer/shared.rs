@@ -1,5 +1,6 @@
 //! The state and signals that a batch writer's clones share with its task.
 
+use std::mem::DropGuard;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
@@ -69,16 +70,8 @@ impl<T> Shared<T> {
 
     /// Runs a step of a call, so that a shutdown can tell whether the call blocks its thread.
     pub(super) fn run_sink<R>(&self, step: impl FnOnce() -> R) -> R {
-        struct Leave<'a>(&'a AtomicBool);
-
-        impl Drop for Leave<'_> {
-            fn drop(&mut self) {
-                self.0.store(false, Ordering::Relaxed);
-            }
-        }
-
         self.is_in_sink.store(true, Ordering::Relaxed);
-        let _leave = Leave(&self.is_in_sink);
+        let _leave = DropGuard::new(&self.is_in_sink, |flag| flag.store(false, Ordering::Relaxed));
         step()
     }
 

@@ -15,7 +15,7 @@ pub(crate) struct Inside;
 
 impl Inside {
     pub(crate) fn enter<T>(shards: &[T]) -> Self {
-        DEPTH.set(DEPTH.get() + 1);
+        DEPTH.update(|depth| depth + 1);
         // During thread shutdown the list is already destroyed, so reentry goes undetected.
         let _ = CACHES.try_with(|caches| caches.borrow_mut().push(shards.as_ptr().addr()));
         Self
@@ -24,7 +24,7 @@ impl Inside {
 
 impl Drop for Inside {
     fn drop(&mut self) {
-        DEPTH.set(DEPTH.get() - 1);
+        DEPTH.update(|depth| depth - 1);
         let _ = CACHES.try_with(|caches| caches.borrow_mut().pop());
     }
 }

@@ -54,7 +54,7 @@ fn waits_for_a_thread(interval: u32, outages: &[u32]) -> Vec<String> {
         monitor.shutdown().await;
     });
     let prefix = format!("{OVERDUE}the blocking pool is full waited=");
-    lines.iter().map(|line| line.strip_prefix(&prefix).unwrap_or(line).to_owned()).collect()
+    lines.iter().map(|line| line.trim_prefix(&prefix).to_owned()).collect()
 }
 
 #[test]

@@ -23,7 +23,7 @@ thread_local!(static STARTS: Cell<u32> = const { Cell::new(0) });
 
 /// Counts the attempts, and records each event that is delivered, if it is a number.
 async fn observed(job: Job<Delivery>, client: Client) -> Result<(), AnyError> {
-    STARTS.set(STARTS.get() + 1);
+    STARTS.update(|starts| starts + 1);
     let item = job.event.parse();
     handle(job, client).await?;
     item.into_iter().for_each(|item| tenants::record(&sim(), item));

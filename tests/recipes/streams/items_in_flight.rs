@@ -15,7 +15,7 @@ thread_local!(static MAX_IN_FLIGHT: Cell<usize> = const { Cell::new(0) });
 
 async fn download(segment: u8) -> anyhow::Result<Vec<u8>> {
     let in_flight = usize::from(segment) + 1 - DISK.succeeded().len();
-    MAX_IN_FLIGHT.set(MAX_IN_FLIGHT.get().max(in_flight));
+    MAX_IN_FLIGHT.update(|max| max.max(in_flight));
     ORIGIN.call(segment.into()).await?;
     _download(segment).await
 }

@@ -38,7 +38,7 @@ impl<'a> Record<'a> {
 
     /// The beginning of the record, for a report.
     pub(super) fn shown(&self) -> String {
-        let text = self.text.strip_suffix(b"\n").unwrap_or(self.text);
+        let text = self.text.trim_suffix(b"\n");
         String::from_utf8_lossy(text).chars().take(SHOWN).collect()
     }
 }

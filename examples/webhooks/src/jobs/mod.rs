@@ -20,8 +20,6 @@ pub use self::ping::Ping;
 pub use self::replay::Replay;
 use crate::{AnyError, Webhooks};
 
-const MINUTE: Duration = Duration::from_mins(1);
-
 pub(crate) fn register(
     rt: &impl Runtime,
     settings: &ServiceSettings,
@@ -30,7 +28,7 @@ pub(crate) fn register(
     let limit = settings.rate_limit("customer")?;
     let (rate, burst) = (limit.rate, limit.burst);
     let jobs = Jobs::<Webhooks>::builder(rt, store)
-        .defaults(|queue| queue.timeout(5 * MINUTE).snooze_when_rejected())
+        .defaults(|queue| queue.timeout(Duration::from_mins(5)).snooze_when_rejected())
         .register(delivery::send)
         // Each customer is a group. The store enforces its rate, so the rate holds over all replicas, and a delivery that
         // waits for it holds no worker.

@@ -1,9 +1,11 @@
 //! Messages to the operators.
 
+use std::time::Duration;
+
 use mtaio_jobs::{Job, JobKind, Push};
 use serde::{Deserialize, Serialize};
 
-use super::{Delivery, MINUTE};
+use super::Delivery;
 use crate::{AnyError, Webhooks};
 
 /// Reports that deliveries to a customer have died.
@@ -17,7 +19,9 @@ impl JobKind for Alert {
 
     /// A burst of dead deliveries makes one alert: a minute after the last, but at most 15 minutes after the first.
     fn prepare<'a>(&self, push: Push<'a, Self>) -> Push<'a, Self> {
-        push.id(&self.customer).delay(MINUTE).replace_within(15 * MINUTE)
+        push.id(&self.customer)
+            .delay(Duration::from_mins(1))
+            .replace_within(Duration::from_mins(15))
     }
 }
 

@@ -1,7 +1,9 @@
+use std::time::Duration;
+
 use mtaio_jobs::{Job, JobKind, JobQueueBuilder, JobState, Priority, Push};
 use serde::{Deserialize, Serialize};
 
-use super::{Delivery, MINUTE};
+use super::Delivery;
 use crate::{AnyError, Webhooks};
 
 /// Retries all dead deliveries of a customer who has fixed their server.
@@ -16,7 +18,7 @@ impl JobKind for Replay {
 
     fn configure(queue: JobQueueBuilder<Self>) -> JobQueueBuilder<Self> {
         // A replay can be slow, so the cap keeps replays from filling the pool.
-        queue.max_running(2).timeout(30 * MINUTE)
+        queue.max_running(2).timeout(Duration::from_mins(30))
     }
 
     fn prepare<'a>(&self, push: Push<'a, Self>) -> Push<'a, Self> {

@@ -20,7 +20,7 @@ thread_local! {
 
 /// Returns one store of each kind. Queues built after this call get fresh names, so they start empty.
 pub(crate) fn stores() -> Vec<Arc<dyn JobStore>> {
-    CALLS.set(CALLS.get() + 1);
+    CALLS.update(|calls| calls + 1);
     vec![Arc::new(MemoryStore::new()), Arc::new(FILE.with(Clone::clone))]
 }
 

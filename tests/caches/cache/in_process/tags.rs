@@ -254,7 +254,7 @@ fn a_tag_is_found_without_a_search() {
 
     impl PartialEq for Counted {
         fn eq(&self, other: &Self) -> bool {
-            CALLS.set(CALLS.get() + 1);
+            CALLS.update(|calls| calls + 1);
             self.0 == other.0
         }
     }
@@ -263,14 +263,14 @@ fn a_tag_is_found_without_a_search() {
 
     impl Hash for Counted {
         fn hash<H: Hasher>(&self, state: &mut H) {
-            CALLS.set(CALLS.get() + 1);
+            CALLS.update(|calls| calls + 1);
             self.0.hash(state);
         }
     }
 
     let cache = Sim::run(0, |rt| async move {
         let cache = TtlCache::<Counted, u32>::builder(20_000).tags_of(|key, _| {
-            CALLS.set(CALLS.get() + 1);
+            CALLS.update(|calls| calls + 1);
             [if key.0 < 3 { "few" } else { "many" }]
         });
         cache.build(&rt).unwrap()

@@ -47,6 +47,10 @@ impl<T: Copy> LocalKey<Cell<T>> {
     pub fn replace(&self, value: T) -> T {
         self.with(|cell| cell.replace(value))
     }
+
+    pub fn update(&self, f: impl FnOnce(T) -> T) {
+        self.with(|cell| cell.update(f));
+    }
 }
 
 impl<T> LocalKey<RefCell<T>> {
