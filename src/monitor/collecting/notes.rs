@@ -1,4 +1,4 @@
-//! What a reading holds besides its metrics.
+//! The parts of a reading other than its metrics.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use super::system::Unsupported;
 use crate::monitor::metrics::origin::Component;
 use crate::monitor::problems::problem::Problem;
 
-/// What collectors report besides metrics, for the live page and the monitor.
+/// Everything that collectors report besides metrics, for the live page and the monitor.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Notes {
     pub(crate) problems: Vec<Problem>,
