@@ -53,6 +53,7 @@ fn finds_a_circle_however_its_imports_are_written() {
             ("top/mod.rs", "pub use self::a::A as Renamed; use self::a::f;"),
             ("top/a.rs", "use super::b::B;"),
             ("top/b.rs", "use super::inner::c::C;"),
+            ("top/inner/mod.rs", "mod c;"),
             ("top/inner/c.rs", source),
         ];
         let found = Crate::new(files.map(|(file, source)| (file.into(), source.into())));
