@@ -60,11 +60,14 @@ impl<T: Merge> Merge for Option<T> {
 /// The result has the names of `new`.
 impl<T: Merge> Merge for BTreeMap<String, T> {
     fn merge(&mut self, old: &Self, new: &Self) {
-        self.retain(|name, _| new.contains_key(name));
-        for (name, new) in new {
-            let own = self.entry(name.clone()).or_insert_with(|| new.clone());
+        // Editing a copy saves compiling a B-tree's insertion and removal for each type of section.
+        let mut merged = new.clone();
+        for (name, own) in &mut merged {
+            let new = &new[name];
+            own.clone_from(self.get(name).unwrap_or(new));
             own.merge(old.get(name).unwrap_or(new), new);
         }
+        *self = merged;
     }
 }
 

@@ -1,17 +1,19 @@
 //! The output of a collector: metrics, problems, and sections of the live page.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::mem;
 use std::sync::Arc;
 
+use super::notes::Notes;
 use super::section::{Section, Shown};
-use super::system::Unsupported;
 use crate::config::ConfigError;
 use crate::monitor::metrics::histogram::HistogramValue;
+use crate::monitor::metrics::kind::Kind;
+use crate::monitor::metrics::labels::Labels;
 use crate::monitor::metrics::origin::{Component, Origin, Reporter};
-use crate::monitor::metrics::snapshot::{self, Family, Kind, Labels, Sample, Value};
+use crate::monitor::metrics::snapshot::{self, Family, Sample, Value};
 use crate::monitor::problems::problem::{Measure, Problem};
-use crate::sync::{SortedMap, SortedSet};
+use crate::sync::SortedSet;
 
 pub(crate) type Families = BTreeMap<Arc<str>, Family>;
 
@@ -33,22 +35,6 @@ pub struct Collection {
     section: Option<&'static str>,
     pub(super) reporter: Reporter,
     pub(crate) notes: Notes,
-}
-
-/// What collectors report besides metrics, for the live page and the monitor.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Notes {
-    pub(crate) problems: Vec<Problem>,
-    /// The sections, keyed by title.
-    pub(crate) sections: SortedMap<&'static str, Shown>,
-    /// The components that reported all of their nonzero counters.
-    pub(crate) complete: BTreeSet<Arc<Component>>,
-    /// The keys of each watched `PerKey` that omitted none, by the id of its collector.
-    pub(crate) keys: SortedMap<Option<u64>, SortedSet<Arc<str>>>,
-    /// The metrics of the system that a collector may have omitted because it can't read them.
-    pub(crate) unreadable: SortedMap<&'static str, Unsupported>,
-    /// The ids of the collectors that panicked.
-    pub(crate) panicked: SortedSet<u64>,
 }
 
 /// The samples that were left out.

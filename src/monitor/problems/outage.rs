@@ -6,7 +6,8 @@
 
 use super::problem::Problem;
 use crate::monitor::alerts::alert::Severity;
-use crate::monitor::metrics::snapshot::{Labels, Snapshot};
+use crate::monitor::metrics::labels::Labels;
+use crate::monitor::metrics::snapshot::Snapshot;
 use crate::sync::SortedSet;
 
 pub(crate) const OPEN: &str = "is open and rejects calls";
