@@ -155,7 +155,8 @@ where
             };
             call.fail(&worker.on_error, kept, fault);
         }
-        call.poll_recovery(move || worker.name(), cx).map(|()| None)
+        ready!(call.poll_recovery(&move || worker.name(), cx));
+        Poll::Ready(None)
     }
 }
 
@@ -178,7 +179,7 @@ impl<'a, Err: Into<E>, E> Call<'a, Err, E> {
 
     /// Waits for the error handling, if it has started, and records the item's outcome.
     #[cold]
-    fn poll_recovery(&mut self, name: impl FnOnce() -> &'a str, cx: &mut Context<'_>) -> Poll<()> {
+    fn poll_recovery(&mut self, name: &dyn Fn() -> &'a str, cx: &mut Context<'_>) -> Poll<()> {
         if self.recovery.is_none() {
             return Poll::Ready(());
         }
