@@ -22,7 +22,7 @@ fn a_chunk_that_is_not_read_ends_the_run() {
         let lookups = Lookups::new(&rt, tables(), Faults::new(0.0, 0))?;
         work(&rt, flights, &Desk::new(lookups), Outputs::default(), &mut |_| {}).await
     });
-    assert_matches!(outcome, Err(Failure::Reading(_)), "{:?}", outcome.err());
+    assert_matches!(outcome, Err(Failure::Reading(_)));
 }
 
 #[test]

@@ -1,4 +1,3 @@
-use std::assert_matches;
 use std::thread;
 
 use super::*;
@@ -11,7 +10,7 @@ fn a_replacing_invalidation_stays_unsettled() {
     invalidator.key(*b"bob");
     told.mailbox.settle(end);
     let (left, _) = told.mailbox.unsettled();
-    assert_matches!(left[..], [Arrival { invalidation: Invalidation::All, .. }]);
+    assert!(matches!(left[..], [Arrival { invalidation: Invalidation::All, .. }]));
 }
 
 #[test]

@@ -1,6 +1,5 @@
 //! Components notice when an operator changes their server's eviction policy.
 
-use std::assert_matches;
 use std::future::pending;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
@@ -155,7 +154,7 @@ impl Service {
                 scenario(&service).await;
             };
             let ended = select(Box::pin(service.work()), Box::pin(scenario)).await;
-            assert_matches!(ended, Either::Right(_), "the service should keep running");
+            assert!(matches!(ended, Either::Right(_)), "the service should keep running");
         });
     }
 

@@ -223,13 +223,9 @@ async fn ship_for(seconds: u64, line: impl Fn(u64) -> Line + Send) -> u64 {
 
 /// A shipper that has lost most of its lines reports their number in an error.
 fn lost_lines(result: anyhow::Result<u64>) -> u64 {
-    result.unwrap_or_else(|error| {
-        match mtaio::error::find_cause::<PipelineError<mtaio::Error>>(error.as_ref()) {
-            Some(PipelineError::Incomplete(IncompleteRun::MostlySkipped { skipped, .. })) => {
-                *skipped
-            }
-            _ => panic!("{error:#}"),
-        }
+    result.unwrap_or_else(|error| match find_cause::<PipelineError<mtaio::Error>>(error.as_ref()) {
+        Some(PipelineError::Incomplete(IncompleteRun::MostlySkipped { skipped, .. })) => *skipped,
+        _ => panic!("{error:#}"),
     })
 }
 

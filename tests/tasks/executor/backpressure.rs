@@ -57,7 +57,7 @@ async fn a_shutdown_ends_the_wait_for_room<R: Runtime>(rt: R) {
     rt.yield_now().await;
 
     let first = select(waiting, Box::pin(executor.shutdown(Drain::complete()))).await;
-    assert_matches!(first, futures::future::Either::Left((Ok(Err(RunError::Closed)), _)));
+    assert!(matches!(first, futures::future::Either::Left((Ok(Err(RunError::Closed)), _))));
 }
 
 async fn mapping_an_endless_iterator_ends_at_the_first_error<R: Runtime>(rt: R) {

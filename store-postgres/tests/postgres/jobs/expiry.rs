@@ -1,7 +1,8 @@
 //! `expire_after` is added to a queue that already has jobs.
 
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
+use mtaio::Runtime;
 use mtaio_jobs::{Job, JobQueue};
 use parking_lot::Mutex;
 
@@ -24,7 +25,7 @@ async fn reminders_that_were_pushed_without_the_setting_run_on_time() -> anyhow:
     for value in 0..5 {
         earlier.push(&value).delay(day).await?;
     }
-    earlier.push(&5).at(SystemTime::now() + day).await?;
+    earlier.push(&5).at(setup.rt.wall_clock() + day).await?;
     earlier.push(&6).key("ada").delay(day).await?;
     let mut tx = setup.pool.begin().await?;
     setup.store.push_in(&mut tx, earlier.push(&7).delay(day)).await?;

@@ -210,7 +210,7 @@ fn a_weight_that_one_limiter_never_admits_is_rejected_immediately() {
         let rate = a_rate(&rt, 10, 5);
         let taken = fork.acquire().await.unwrap();
         let refused = timeout(&rt, ms(50), acquire_all((&fork, (&rate, 6)))).await;
-        assert_matches!(refused, Ok(Err(AcquireError::Weight(_))), "{:?}", refused.err());
+        assert_matches!(refused, Ok(Err(AcquireError::Weight(_))));
         assert_eq!(rate.stats().available, 5, "the tokens should be refunded");
 
         // For an admissible weight, it waits without holding anything.

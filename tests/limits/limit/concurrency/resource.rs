@@ -215,14 +215,14 @@ fn a_weight_above_the_burst_is_rejected_immediately_even_without_free_permits() 
         assert!(refused.to_string().starts_with("invalid `weight`: 6, expected 1 to 5."));
         let started = rt.now();
         let refused = timeout(&rt, ms(50), Limiter::acquire_many(&limiter, 6)).await;
-        assert_matches!(refused, Ok(Err(AcquireError::Weight(_))), "{:?}", refused.err());
+        assert_matches!(refused, Ok(Err(AcquireError::Weight(_))));
         assert_eq!(rt.now(), started);
 
         // Even behind another waiter.
         let mut first = Box::pin(limiter.acquire());
         assert!(poll_with(first.as_mut(), &Wakes::new()).is_pending());
         let refused = timeout(&rt, ms(50), Limiter::acquire_many(&limiter, 6)).await;
-        assert_matches!(refused, Ok(Err(AcquireError::Weight(_))), "{:?}", refused.err());
+        assert_matches!(refused, Ok(Err(AcquireError::Weight(_))));
         drop((first, all));
     });
 }

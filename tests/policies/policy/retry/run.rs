@@ -1,6 +1,5 @@
 //! The attempts of a retry: when they begin, and how it ends.
 
-use std::assert_matches;
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -180,7 +179,7 @@ fn only_retryable_errors_are_retried_after_their_delay() {
     });
     assert_eq!(made, [0, 300, 1_300]);
     // The error needs no other trait.
-    assert_matches!(error.last, Answer::NoSuchName);
+    assert!(matches!(error.last, Answer::NoSuchName));
     assert_eq!((error.reason, error.is_retryable()), (GaveUp::Stopped, false));
 }
 
