@@ -241,10 +241,12 @@ async fn retry_after_pauses_all_callers_once_none_is_served<R: Runtime>(rt: R) {
 
     // The loop ends when a call has to wait for longer than its caller does.
     let refuse = || policy.run(async |_| Err::<(), _>(too_many(1_800 * SECOND)));
-    while let Ok(Err(PolicyError::Failed(_))) = timeout(&rt, 20 * SECOND, refuse()).await {}
-    let paused = rt.now();
+    let mut paused = rt.now();
+    while let Ok(Err(PolicyError::Failed(_))) = timeout(&rt, 20 * SECOND, refuse()).await {
+        paused = rt.now();
+    }
     succeed(&policy).await.unwrap();
-    assert!((50 * SECOND..=61 * SECOND).contains(&(rt.now() - paused)), "{:?}", rt.now() - paused);
+    assert!((59 * SECOND..=61 * SECOND).contains(&(rt.now() - paused)), "{:?}", rt.now() - paused);
 }
 
 async fn the_rate_recovers_after_a_time_of_only_429s<R: Runtime>(rt: R) {
