@@ -406,7 +406,7 @@ fn the_sweep_rejects_an_exception_that_is_not_held_up() {
 
 #[test]
 fn every_exception_is_in_a_sweep() {
-    let redis = include_str!("../../store-redis/tests/simulated/unpolled.rs");
+    let redis = include_str!("../../extras/redis/tests/simulated/unpolled.rs");
     let sweeps = [include_str!("unpolled.rs"), redis].concat();
     for (name, _) in EXCEPTIONS {
         assert!(sweeps.contains(&format!("{name:?}")), "{name} should be in a sweep");

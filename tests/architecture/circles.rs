@@ -21,9 +21,9 @@ fn no_files_import_each_other_in_the_workers_and_the_admin_service() {
     // These two only split the methods of a pool's state.
     let allowed = ["run/pool/mod.rs", "run/pool/turns.rs"].map(PathBuf::from);
 
-    let mut found = Crate::read("jobs/src").circles(&["run", "admin"]);
+    let mut found = Crate::read("extras/jobs/src").circles(&["run", "admin"]);
     found.retain(|circle| *circle != allowed);
-    assert!(found.is_empty(), "these files of jobs/src import each other: {found:#?}");
+    assert!(found.is_empty(), "these files of extras/jobs/src import each other: {found:#?}");
 }
 
 #[test]

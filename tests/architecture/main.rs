@@ -94,12 +94,12 @@ fn imports_go_one_way_in_policy() {
 
 #[test]
 fn imports_go_one_way_in_jobs() {
-    check_imports("jobs/src", JOBS);
+    check_imports("extras/jobs/src", JOBS);
 }
 
 #[test]
 fn imports_go_one_way_in_redis() {
-    check_imports("store-redis/src", REDIS);
+    check_imports("extras/redis/src", REDIS);
 }
 
 fn check_imports(folder: &str, order: Order) {
@@ -167,14 +167,14 @@ fn dependencies_are_explained() {
         "runtime-tokio",
         "runtime-smol",
         "runtime-sim",
-        "runtime-web",
-        "http",
-        "hyper",
-        "jobs",
-        "store-postgres",
-        "store-redis",
-        "store-redis-rs",
-        "telemetry",
+        "extras/http",
+        "extras/hyper",
+        "extras/jobs",
+        "extras/postgres",
+        "extras/redis",
+        "extras/redis-rs",
+        "extras/telemetry",
+        "extras/web",
     ];
     for package in packages {
         let manifest = read(&root.join(package).join("Cargo.toml"));
@@ -448,14 +448,18 @@ fn workspace() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR"))
 }
 
+/// The paths that may be a package: all at the top level and in `extras`.
+fn packages() -> impl Iterator<Item = PathBuf> {
+    let inside = |folder: PathBuf| names_in(&folder).into_iter().map(move |name| folder.join(name));
+    inside(workspace()).chain(inside(workspace().join("extras")))
+}
+
 /// Every Rust file in a `src` folder of the workspace.
 fn sources() -> Vec<PathBuf> {
     let root = workspace();
-    let entries = fs::read_dir(&root).expect("the folder should be readable");
-    let packages = entries.map(|entry| entry.expect("the folder should be readable").path());
     let mut files = rust_files(&root.join("src"));
     // The package of the small examples has no such folder.
-    for sources in packages.map(|path| path.join("src")).filter(|path| path.is_dir()) {
+    for sources in packages().map(|path| path.join("src")).filter(|path| path.is_dir()) {
         files.extend(rust_files(&sources));
     }
     assert!(files.len() > 10, "found only {files:?}");
@@ -465,9 +469,7 @@ fn sources() -> Vec<PathBuf> {
 /// The tests and the examples of all packages.
 fn tests() -> Vec<PathBuf> {
     let root = workspace();
-    let entries = fs::read_dir(&root).expect("the folder should be readable");
-    let packages = entries.map(|entry| entry.expect("the folder should be readable").path());
-    let folders = packages.map(|package| package.join("tests"));
+    let folders = packages().map(|package| package.join("tests"));
     let folders = folders.chain([root.join("tests"), root.join("examples")]);
     let files: Vec<_> =
         folders.filter(|folder| folder.is_dir()).flat_map(|folder| rust_files(&folder)).collect();

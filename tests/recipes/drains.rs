@@ -61,6 +61,7 @@ fn pages() -> Vec<String> {
 
     let mut paths = vec!["README.md".to_owned()];
     paths.extend(names(".").iter().map(|folder| format!("{folder}/README.md")));
+    paths.extend(names("extras").iter().map(|folder| format!("extras/{folder}/README.md")));
     for folder in names("docs").iter().map(|folder| format!("docs/{folder}")) {
         paths.extend(names(&folder).iter().map(|name| format!("{folder}/{name}")));
     }

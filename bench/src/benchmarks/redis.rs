@@ -13,7 +13,7 @@ use super::jobs;
 use crate::catalog::Catalog;
 use crate::harness::{Benchmark, Outcome, Target, TokioHost};
 
-const SCRIPT: &str = include_str!("../../../store-redis/src/limit/take_tokens.lua");
+const SCRIPT: &str = include_str!("../../../extras/redis/src/limit/take_tokens.lua");
 /// A limit that is never reached, either as a rate or as a burst.
 const MANY: u32 = 1_000_000_000;
 

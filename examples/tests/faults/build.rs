@@ -18,7 +18,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 
     let patterns = names.iter().map(|name| ("../..", *name));
     let others =
-        [("../..", "analytics_client"), ("../../../store-redis/examples", "layered_redis")];
+        [("../..", "analytics_client"), ("../../../extras/redis/examples", "layered_redis")];
     for (folder, name) in patterns.chain(others) {
         let file = format!("{folder}/{name}.rs");
         println!("cargo::rerun-if-changed={file}");

@@ -13,7 +13,7 @@ use super::attention::entries;
 use super::tab::{MINUTE, SECOND, Tab, monitored};
 
 /// The folders of the crates whose components report problems.
-const SOURCES: [&str; 4] = ["src", "hyper/src", "jobs/src", "store-redis/src"];
+const SOURCES: [&str; 4] = ["src", "extras/hyper/src", "extras/jobs/src", "extras/redis/src"];
 
 fn rust_in(folder: &Path) -> String {
     let paths = folder.read_dir().unwrap().map(|entry| entry.unwrap().path());
@@ -46,10 +46,10 @@ const PARSED_DETAILS: [(&str, &str, &str); 7] = [
     ("src/monitor/alerts/history.rs", "rules on rates ignore {count} of them, so raise `keep`", "detail.replace('of them', 'series')"),
     ("src/monitor/collecting/lag.rs", "tasks ran {max:.2} s late", "overloaded, so ${amount}"),
     ("src/monitor/problems/symptoms/course.rs", "{count} in a row", "const runs = parseInt(facts.amount)"),
-    ("jobs/src/kinds/metrics.rs", "{running} of {size}, while {name} has waited for {delay:.0?}", "detail.replace(',', ' workers,')"),
-    ("jobs/src/queue/stats.rs", "the next job has waited for {delay:.0?}", r"(\d+)s(?=( old)?$)"),
-    ("jobs/src/queue/stats.rs", "{} wait", "amount: parseInt(facts.amount)"),
-    ("store-redis/src/stream/stats.rs", "the oldest entry is {age:.0?} old", r"(\d+)s(?=( old)?$)"),
+    ("extras/jobs/src/kinds/metrics.rs", "{running} of {size}, while {name} has waited for {delay:.0?}", "detail.replace(',', ' workers,')"),
+    ("extras/jobs/src/queue/stats.rs", "the next job has waited for {delay:.0?}", r"(\d+)s(?=( old)?$)"),
+    ("extras/jobs/src/queue/stats.rs", "{} wait", "amount: parseInt(facts.amount)"),
+    ("extras/redis/src/stream/stats.rs", "the oldest entry is {age:.0?} old", r"(\d+)s(?=( old)?$)"),
 ];
 
 /// Rewording one of these details would garble its sentence.

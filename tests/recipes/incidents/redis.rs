@@ -17,7 +17,7 @@ use super::background::{Mails, jobs};
 use super::service::{Fault, Service, TICK};
 use crate::support::MINUTE;
 
-const MAY_EVICT: &str = include_str!("../../../store-redis/src/may_evict.lua");
+const MAY_EVICT: &str = include_str!("../../../extras/redis/src/may_evict.lua");
 
 const LATENCY: Duration = Duration::from_millis(2);
 

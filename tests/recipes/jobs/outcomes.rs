@@ -127,7 +127,7 @@ fn a_job_dies_without_a_row_if_its_hook_fails() {
     });
 }
 
-/// `store-postgres/tests/postgres/give_up_if.rs` tests the real function.
+/// `extras/postgres/tests/postgres/give_up_if.rs` tests the real function.
 mod mtaio_postgres {
     pub(super) const fn give_up_if_invalid(error: anyhow::Error) -> anyhow::Error {
         error

@@ -1,6 +1,6 @@
 //! The receipts of the PostgreSQL page, on the memory store.
 //!
-//! `store-postgres/tests/postgres/jobs/push_in.rs` tests the transaction on a real server.
+//! `extras/postgres/tests/postgres/jobs/push_in.rs` tests the transaction on a real server.
 
 #![allow(clippy::explicit_auto_deref, reason = "sqlx needs it, unlike its stand-in")]
 

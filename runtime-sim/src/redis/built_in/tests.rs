@@ -16,7 +16,7 @@ const SCRIPTS: [&str; 7] = [
 ];
 
 fn text_of(name: &str) -> String {
-    let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("../store-redis/src");
+    let scripts = Path::new(env!("CARGO_MANIFEST_DIR")).join("../extras/redis/src");
     fs::read_to_string(scripts.join(name)).unwrap()
 }
 
