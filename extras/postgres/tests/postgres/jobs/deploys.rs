@@ -3,13 +3,13 @@
 #![allow(clippy::unwrap_used, reason = "a test may fail")]
 #![allow(dead_code, reason = "the other rows use the rest of the harness")]
 
-#[path = "../../../../../tests/recipes/deploys/app.rs"]
+#[path = "../../../../../tests/sweeps/deploys/app.rs"]
 mod app;
-#[path = "../../../../../tests/recipes/deploys/fleet.rs"]
+#[path = "../../../../../tests/sweeps/deploys/fleet.rs"]
 mod fleet;
-#[path = "../../../../../tests/recipes/deploys/journal.rs"]
+#[path = "../../../../../tests/sweeps/deploys/journal.rs"]
 mod journal;
-#[path = "../../../../../tests/recipes/deploys/payments.rs"]
+#[path = "../../../../../tests/sweeps/deploys/payments.rs"]
 mod payments;
 
 use std::sync::Arc;
