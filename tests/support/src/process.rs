@@ -78,7 +78,7 @@ impl Drop for Process {
     }
 }
 
-/// A command that starts the running test binary again, through the emulator that `.ci/emulate`
+/// A command that starts the running test binary again, through the emulator that `.ci/code/emulate`
 /// names if the kernel can't run it.
 pub fn this_binary() -> Command {
     let binary = env::current_exe().expect("the test binary should exist");

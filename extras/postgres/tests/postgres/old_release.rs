@@ -1,7 +1,7 @@
 //! A rolling deploy: a process built from the last release keeps working while today's code migrates its database, and
 //! then shares the queue with it.
 //!
-//! `.ci/upgrade` builds that process from `.ci/old_release.rs`, which describes its input and output, and runs this test.
+//! `.ci/code/upgrade` builds that process from `.ci/code/old_release.rs`, which describes its input and output, and runs this test.
 
 mod billing;
 mod rollback;
@@ -49,7 +49,7 @@ const ROUTINES: &str = "
 const LEASE_END: &str = "select max(ends_at) from mtaio.lease where position('leader' in key) > 0";
 
 #[tokio::test]
-#[ignore = "needs PostgreSQL and a build of the last release: run `.ci/upgrade`"]
+#[ignore = "needs PostgreSQL and a build of the last release: run `.ci/code/upgrade`"]
 async fn it_keeps_working_through_the_migration_and_restarts_after_it() -> Result<()> {
     let (rt, server) = (Tokio::current()?, Server::start());
     server.sql("create table orders (id bigint); create table effects (id bigint)");
@@ -165,7 +165,7 @@ impl Old {
     /// `schema` is `migrate` or `keep`.
     async fn start(rt: &Tokio, server: &Server, first_id: u32, schema: &str) -> Result<Self> {
         let program = std::env::var_os("MTAIO_OLD_RELEASE");
-        let program = program.context("MTAIO_OLD_RELEASE is not set: run `.ci/upgrade`")?;
+        let program = program.context("MTAIO_OLD_RELEASE is not set: run `.ci/code/upgrade`")?;
         let arguments = [server.url(), first_id.to_string(), schema.to_owned()];
         let process = Process::spawn(Command::new(program).args(arguments));
         let mut old = Self { rt: rt.clone(), process, measured: 0 };

@@ -1,5 +1,5 @@
 //! A billing service that compiles with today's code and with the last release, into whose
-//! application `.ci/old_release.rs` includes it.
+//! application `.ci/code/old_release.rs` includes it.
 //!
 //! It pushes an order every 50 ms, and bills every second. Each order's first charge loses its
 //! reply, and the order sleeps before it ships. So a deploy always finds jobs in flight.

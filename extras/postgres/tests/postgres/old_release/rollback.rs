@@ -18,21 +18,21 @@ use crate::process::Process;
 use crate::server::Server;
 
 #[test]
-#[ignore = "needs PostgreSQL and a build of the last release: run `.ci/upgrade`"]
+#[ignore = "needs PostgreSQL and a build of the last release: run `.ci/code/upgrade`"]
 fn nothing_is_lost_or_charged_twice_on_postgres() -> Result<()> {
     let server = Server::start();
     deploy_and_roll_back(&server.url(), Handover::Rolling)
 }
 
 #[test]
-#[ignore = "needs redis-server and a build of the last release: run `.ci/upgrade`"]
+#[ignore = "needs redis-server and a build of the last release: run `.ci/code/upgrade`"]
 fn nothing_is_lost_or_charged_twice_on_redis() -> Result<()> {
     let server = mtaio_test::redis::Server::start();
     deploy_and_roll_back(&server.url(), Handover::Rolling)
 }
 
 #[test]
-#[ignore = "needs a build of the last release: run `.ci/upgrade`"]
+#[ignore = "needs a build of the last release: run `.ci/code/upgrade`"]
 fn nothing_is_lost_or_charged_twice_in_a_file() -> Result<()> {
     let folder = TempDir::new();
     deploy_and_roll_back(&folder.join("jobs.db").to_string_lossy(), Handover::Restart)
@@ -40,7 +40,7 @@ fn nothing_is_lost_or_charged_twice_in_a_file() -> Result<()> {
 
 /// A file keeps the layout of the release that created it.
 #[test]
-#[ignore = "needs a build of the last release: run `.ci/upgrade`"]
+#[ignore = "needs a build of the last release: run `.ci/code/upgrade`"]
 fn the_last_release_uses_a_file_that_todays_code_has_created() -> Result<()> {
     let folder = TempDir::new();
     let file = folder.join("jobs.db");
@@ -169,7 +169,8 @@ impl Instance {
         let mut instance = match release {
             Release::Last => {
                 let program = std::env::var_os("MTAIO_OLD_RELEASE");
-                let program = program.context("MTAIO_OLD_RELEASE is not set: run `.ci/upgrade`")?;
+                let program =
+                    program.context("MTAIO_OLD_RELEASE is not set: run `.ci/code/upgrade`")?;
                 let arguments = [store, &first_order.to_string(), "billing"];
                 Self::Last(Process::spawn(Command::new(program).args(arguments)))
             }

@@ -10,7 +10,7 @@ use crate::protocol::script::Script;
 /// All methods are in one script, so that the server loads it once. Each file may use what the earlier ones define.
 ///
 /// After a change, update the hash: it is the SHA-1 of the whole text, including its comments.
-/// `.ci/lua_scripts` reads the list below, so keep each part on its own line.
+/// `.ci/code/lua_scripts` reads the list below, so keep each part on its own line.
 ///
 /// # Fast paths
 ///

@@ -1,4 +1,4 @@
-//! A rolling deploy: each call runs either today's job script or that of the last release, which `.ci/upgrade` provides.
+//! A rolling deploy: each call runs either today's job script or that of the last release, which `.ci/code/upgrade` provides.
 //!
 //! Today's client calls both, so this also requires that they take the same arguments.
 
@@ -18,7 +18,7 @@ use super::leftovers::find_leftover;
 use super::substitute::Substitute;
 
 static OLD_SCRIPT: LazyLock<Script> = LazyLock::new(|| {
-    let variable = |name| env::var(name).expect("`.ci/upgrade` should run this test");
+    let variable = |name| env::var(name).expect("`.ci/code/upgrade` should run this test");
     let text = fs::read_to_string(variable("MTAIO_OLD_SCRIPT")).unwrap();
     Script::new(text.leak(), variable("MTAIO_OLD_SCRIPT_SHA1").leak())
 });
@@ -31,7 +31,7 @@ fn either_release(sim: &Sim, node: RedisNode) -> RedisJobs {
 }
 
 #[test]
-#[ignore = "needs the script of the last release: run `.ci/upgrade`"]
+#[ignore = "needs the script of the last release: run `.ci/code/upgrade`"]
 fn both_scripts_together_follow_the_rules() {
     Sim::explore(Explore::new().seeds(0..3), |sim| async move {
         let world = World::new(&sim);
@@ -40,7 +40,7 @@ fn both_scripts_together_follow_the_rules() {
 }
 
 #[test]
-#[ignore = "needs the script of the last release: run `.ci/upgrade`"]
+#[ignore = "needs the script of the last release: run `.ci/code/upgrade`"]
 fn both_scripts_together_match_the_model() {
     Sim::explore(Explore::new().seeds(0..30), |sim| async move {
         let world = World::new(&sim);
@@ -57,7 +57,7 @@ fn both_scripts_together_match_the_model() {
 }
 
 #[test]
-#[ignore = "needs the script of the last release: run `.ci/upgrade`"]
+#[ignore = "needs the script of the last release: run `.ci/code/upgrade`"]
 fn both_scripts_together_leave_nothing_behind() {
     Sim::explore(Explore::new().seeds(0..30), |sim| async move {
         let world = World::new(&sim);

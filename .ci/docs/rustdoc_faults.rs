@@ -1,4 +1,4 @@
-//! One fault for each rule of `.ci/rustdoc_pages`. This page omits one of the crate's features.
+//! One fault for each rule of `.ci/docs/rustdoc_pages`. This page omits one of the crate's features.
 
 #![feature(doc_cfg)]
 #![allow(rustdoc::broken_intra_doc_links)]

@@ -1,4 +1,4 @@
-//! Turns a WebAssembly binary into a JavaScript module, like `wasm-bindgen --target web`. `.ci/web` builds it with the
+//! Turns a WebAssembly binary into a JavaScript module, like `wasm-bindgen --target web`. `.ci/code/web` builds it with the
 //! wasm-bindgen version in Cargo.lock, because the tool's version must match the library's.
 //!
 //! Arguments: the binary, the output directory and the module's name.

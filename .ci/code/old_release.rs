@@ -1,4 +1,4 @@
-//! An application on the last release, which keeps running while a test migrates its database. `.ci/upgrade` builds it
+//! An application on the last release, which keeps running while a test migrates its database. `.ci/code/upgrade` builds it
 //! against that release, and `extras/postgres/tests/postgres/old_release.rs` is the test.
 //!
 //! Arguments: the database's URL, the first job id to use, and `migrate` or `keep` for the schema. It exits at the end of its
@@ -19,7 +19,7 @@
 //! | `failed: ERROR` | a call or a transaction has failed, or the lease was lost |
 //! | `stopped` | it has finished its work and released the lease |
 
-#[path = "../extras/postgres/tests/postgres/old_release/billing.rs"]
+#[path = "../../extras/postgres/tests/postgres/old_release/billing.rs"]
 mod billing;
 
 use std::cell::Cell;

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Checks that our public APIs expose exactly the third-party types and traits in `.ci/public_types`.
+"""Checks that our public APIs expose exactly the third-party types and traits in `.ci/code/public_types`.
 
 It reads rustdoc's JSON output, which has one file per crate."""
 
