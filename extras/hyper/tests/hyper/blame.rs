@@ -1,5 +1,5 @@
-//! Tests each cell of the table of retries and blame in `ARCHITECTURE.md`, and a recipe
-//! that relies on it.
+//! Tests each cell of the table of retries and blame in `docs/internals/limiters_and_breakers.md`,
+//! and a recipe that relies on it.
 
 use std::cell::RefCell;
 use std::error::Error;
@@ -28,7 +28,7 @@ type Shared = Arc<dyn Retryable + Send + Sync>;
 
 #[test]
 fn retries_and_blame_follow_the_table() {
-    let page = include_str!("../../../../ARCHITECTURE.md");
+    let page = include_str!("../../../../docs/internals/limiters_and_breakers.md");
     let lines = page.lines().skip_while(|line| !line.starts_with("| error | retry: "));
     let rows: Vec<&str> = lines.skip(2).take_while(|line| line.starts_with('|')).collect();
     assert_eq!(rows.len(), 15);
