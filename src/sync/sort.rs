@@ -24,7 +24,8 @@ fn sorted_indices(len: usize, compare: &dyn Fn(usize, usize) -> Ordering) -> Vec
     }
 
     let mut order: Vec<_> = (0..len).collect();
-    order.sort_unstable_by(|one, other| compare(*one, *other).then(one.cmp(other)));
+    // Unlike an unstable sort with a tiebreak, this is fast for sorted runs and few distinct keys.
+    order.sort_by(|one, other| compare(*one, *other));
     order
 }
 
