@@ -49,6 +49,10 @@ impl<S: JobStore> JobStore for Counted<S> {
         self.0.storage_location()
     }
 
+    fn wants_every_delay(&self) -> bool {
+        self.0.wants_every_delay()
+    }
+
     fn as_any(&self) -> Option<&dyn Any> {
         self.0.as_any()
     }
