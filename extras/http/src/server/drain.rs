@@ -92,8 +92,8 @@ impl DrainLayer {
     /// route at this path.** If your readiness also depends on a database, keep your route at another
     /// path, point the load balancer at it, and respond with 503 once `stop` is cancelled.
     ///
-    /// Set `delay` to the time that your load balancer needs to notice the shutdown. About 5 s
-    /// suit Kubernetes.
+    /// Set `delay` to the time that your load balancer needs to notice the shutdown. On
+    /// Kubernetes, that is about 5 s.
     ///
     /// # Panics
     ///

@@ -303,9 +303,9 @@ impl<T, C> JobQueueBuilder<T, C> {
         self
     }
 
-    /// Lets jobs wait for a service that is down, without using up their attempts. They resume
-    /// within about 15 s of its recovery. This also sets [`max_age`](Self::max_age), which ends the
-    /// wait. Default: off.
+    /// Lets jobs wait for a service that is down, without using up their attempts. Unless their
+    /// backlog is large, they resume within about 15 s of its recovery. This also sets
+    /// [`max_age`](Self::max_age), which ends the wait. Default: off.
     ///
     /// An error then uses an attempt only if the job's [group](crate::Push::group) has had a
     /// success on this instance since the last error that used one. A rejection by one of mtaio's
@@ -319,8 +319,9 @@ impl<T, C> JobQueueBuilder<T, C> {
     /// at about 200 jobs a second per group, but delays no job by more than its age. So 100,000
     /// jobs can take 500 s to resume on a single instance.
     ///
-    /// After three such errors without a success in any group, an instance takes new jobs 50 ms
-    /// late, until its next success. So if only its own network is broken, the others get the jobs.
+    /// After three such errors without a success in any group, an instance takes this queue's new
+    /// jobs 50 ms late, until one succeeds. So if only its own network is broken, the other
+    /// instances get the jobs.
     ///
     /// **A failing call can repeat far more often than `max_attempts`, so it must be idempotent.**
     /// A job that always fails in an otherwise idle group looks like an outage, and runs about
