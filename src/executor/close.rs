@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use super::shutdown::{Drain, ShutdownError};
 use super::task_executor::TaskExecutor;
-use crate::scope::async_close::{AsyncClose, DEFAULT_CLOSE_LIMIT};
+use crate::scope::async_close::{AsyncClose, DEFAULT_CLOSE_LIMIT, SharedClose, close_handle};
 
 /// The longest wait for tasks that were cancelled.
 const MAX_GRACE: Duration = Duration::from_secs(1);
@@ -22,5 +22,9 @@ impl AsyncClose for TaskExecutor {
     async fn close_in(self, limit: Duration) -> Result<(), ShutdownError> {
         let grace = (limit / 10).min(MAX_GRACE);
         self.shutdown(Drain::within(limit.saturating_sub(grace)).grace(grace)).await.into_result()
+    }
+
+    fn __close_shared(this: &Self, limit: Duration) -> Option<SharedClose<'_>> {
+        Some(close_handle(this, limit))
     }
 }

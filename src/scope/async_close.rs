@@ -2,6 +2,7 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
 
 use super::error::CloseFailure;
@@ -16,8 +17,9 @@ pub(crate) type SharedClose<'a> = BoxFuture<'a, Result<(), Box<dyn Error + Send 
 /// [`ResourceScope::add_with`](super::ResourceScope::add_with).
 ///
 /// Closing an [`Arc`] closes the inner value if this is the last reference, and fails with [`StillShared`] otherwise. A
-/// scope should therefore outlive the tasks that share its resources. A monitor, a buffered subscription and an open
-/// pipeline are closed even if other references remain.
+/// scope should therefore outlive the tasks that share its resources. mtaio's own writers, debouncers,
+/// batchers, executors, shared caches, monitors, buffered subscriptions and open pipelines are closed
+/// even if other references remain.
 ///
 /// # Cancel safety
 ///
@@ -87,6 +89,11 @@ impl<T: AsyncClose + Send + Sync> AsyncClose for Arc<T> {
             Err(shared) => close_shared(&shared, limit)?.await,
         }
     }
+}
+
+/// Closes a component whose clones share their state, through a new clone.
+pub(crate) fn close_handle<T: AsyncClose + Clone>(handle: &T, limit: Duration) -> SharedClose<'_> {
+    Box::pin(handle.clone().close_in(limit).map_err(Into::into))
 }
 
 fn close_shared<T: AsyncClose>(

@@ -7,7 +7,7 @@ use mtaio_runtime::RuntimeExt;
 use super::Batcher;
 use super::state::Phase;
 use crate::scope::CloseFailure;
-use crate::scope::async_close::{AsyncClose, DEFAULT_CLOSE_LIMIT};
+use crate::scope::async_close::{AsyncClose, DEFAULT_CLOSE_LIMIT, SharedClose, close_handle};
 use crate::sync::lock;
 
 /// Calls [`shutdown`](Batcher::shutdown), and waits 30 s in a scope that has no time limit.
@@ -35,5 +35,9 @@ impl<In: Send, Out: Send, E: Send> AsyncClose for Batcher<In, Out, E> {
         let calls: usize = unfinished().map(|(_, batch)| batch.callers.len()).sum();
         let loss = format!("not all batches ended: {batches} unfinished, {calls} calls waiting");
         Err(CloseFailure::Failed(loss.into()))
+    }
+
+    fn __close_shared(this: &Self, limit: Duration) -> Option<SharedClose<'_>> {
+        Some(close_handle(this, limit))
     }
 }

@@ -3,7 +3,7 @@ use std::time::Duration;
 
 use super::Debouncer;
 use crate::scope::CloseFailure;
-use crate::scope::async_close::{AsyncClose, DEFAULT_CLOSE_LIMIT};
+use crate::scope::async_close::{AsyncClose, DEFAULT_CLOSE_LIMIT, SharedClose, close_handle};
 use crate::sync::lock;
 
 /// Calls [`shutdown`](Debouncer::shutdown), with 30 s in a scope that has no time limit.
@@ -30,5 +30,9 @@ where
 
         let loss = format!("not all values were saved: {unsaved} unsaved, {evicted} evicted");
         Err(CloseFailure::Failed(loss.into()))
+    }
+
+    fn __close_shared(this: &Self, limit: Duration) -> Option<SharedClose<'_>> {
+        Some(close_handle(this, limit))
     }
 }

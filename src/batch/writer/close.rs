@@ -1,7 +1,7 @@
 use std::time::Duration;
 
 use super::{BatchWriter, FlushError};
-use crate::scope::async_close::{AsyncClose, DEFAULT_CLOSE_LIMIT};
+use crate::scope::async_close::{AsyncClose, DEFAULT_CLOSE_LIMIT, SharedClose, close_handle};
 
 /// Calls [`shutdown`](BatchWriter::shutdown), with 30 s in a scope that has no time limit.
 ///
@@ -15,5 +15,9 @@ impl<T: Send> AsyncClose for BatchWriter<T> {
 
     async fn close_in(self, limit: Duration) -> Result<(), FlushError> {
         self.shutdown(limit).await
+    }
+
+    fn __close_shared(this: &Self, limit: Duration) -> Option<SharedClose<'_>> {
+        Some(close_handle(this, limit))
     }
 }

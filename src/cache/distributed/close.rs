@@ -6,7 +6,7 @@ use mtaio_runtime::RuntimeExt;
 
 use super::distributed_cache::DistributedCache;
 use crate::scope::CloseFailure;
-use crate::scope::async_close::{AsyncClose, DEFAULT_CLOSE_LIMIT};
+use crate::scope::async_close::{AsyncClose, DEFAULT_CLOSE_LIMIT, SharedClose, close_handle};
 
 /// Waits for [`replayed`](DistributedCache::replayed), for 30 s in a scope that has no time limit.
 ///
@@ -31,5 +31,9 @@ impl<K: 'static, V: 'static> AsyncClose for DistributedCache<K, V> {
             pending => format!("not all removals reached their nodes: {pending} pending"),
         };
         Err(CloseFailure::Failed(loss.into()))
+    }
+
+    fn __close_shared(this: &Self, limit: Duration) -> Option<SharedClose<'_>> {
+        Some(close_handle(this, limit))
     }
 }

@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use super::layered_cache::LayeredCache;
 use crate::scope::CloseFailure;
-use crate::scope::async_close::{AsyncClose, DEFAULT_CLOSE_LIMIT};
+use crate::scope::async_close::{AsyncClose, DEFAULT_CLOSE_LIMIT, SharedClose, close_handle};
 
 /// Closes the [shared cache](LayeredCache::remote), which waits for its pending removals.
 ///
@@ -16,5 +16,9 @@ impl<K: Send + Sync + 'static, V: Send + Sync + 'static> AsyncClose for LayeredC
 
     async fn close_in(self, limit: Duration) -> Result<(), CloseFailure> {
         self.remote().clone().close_in(limit).await
+    }
+
+    fn __close_shared(this: &Self, limit: Duration) -> Option<SharedClose<'_>> {
+        Some(close_handle(this, limit))
     }
 }

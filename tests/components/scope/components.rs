@@ -458,6 +458,16 @@ async fn a_component_in_an_arc_closes_while_handlers_still_hold_it<R: Runtime>(r
         let stages = Arc::new(stages.open(&rt).await.expect("the pipeline should open"));
         scope.add("stages", Arc::clone(&stages));
 
+        let table = sink.clone();
+        let write = async move |rows: Vec<u32>| table.store(rows.len()).await;
+        let writer = BatchWriter::builder(&rt, 100).max_delay(HOUR);
+        let writer = Arc::new(writer.build(write, |_: &anyhow::Error| false)?);
+        scope.add("rows", Arc::clone(&writer));
+        writer.try_put(7)?;
+
+        let executor = Arc::new(TaskExecutor::new(&rt));
+        scope.add("tasks", Arc::clone(&executor));
+
         scope.close().await?;
         assert!(!monitor.is_running());
         Ok(sink.stored())
@@ -465,6 +475,6 @@ async fn a_component_in_an_arc_closes_while_handlers_still_hold_it<R: Runtime>(r
 
     let limited = ResourceScope::new(&rt).close_within(HOUR).expect("the limit should be valid");
     for scope in [ResourceScope::new(&rt), limited] {
-        assert_eq!(close(scope).await.expect("nothing should be lost"), 3);
+        assert_eq!(close(scope).await.expect("nothing should be lost"), 4);
     }
 }
