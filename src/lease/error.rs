@@ -64,4 +64,8 @@ impl Retryable for LeaseError {
             Self::Server(error) => error.retry_after(),
         }
     }
+
+    fn is_throttled_by_service(&self) -> bool {
+        false
+    }
 }

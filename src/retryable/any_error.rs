@@ -42,7 +42,7 @@ impl Retryable for dyn Error {
         verdict(self)?.is_service_at_fault
     }
 
-    fn is_throttled(&self) -> bool {
+    fn is_throttled_by_service(&self) -> bool {
         verdict(self).is_some_and(|verdict| verdict.is_throttled)
     }
 }

@@ -14,6 +14,8 @@
 /// The first cut comes before much has been served, so it leaves at least this rate.
 const MIN_FIRST_RATE: f64 = 5.0;
 const MIN_RATE: f64 = 0.1;
+/// From that rate, the curve would take half an hour. So this many served calls in a row start a search.
+const RECOVERED_RUN: u32 = 20;
 /// A cut leaves this share of the served rate.
 const CUT: f64 = 0.97;
 /// It leaves at least this share of what the last cut left.
@@ -139,6 +141,10 @@ impl Rules {
             Phase::Searching => {
                 self.rate += 0.5;
                 self.searched_at = now;
+            }
+            Phase::Probing { .. } if self.base <= MIN_RATE && run >= RECOVERED_RUN => {
+                self.phase = Phase::Searching;
+                self.period = Period { since: now, served: 0.0 };
             }
             Phase::Probing { progress } => {
                 let progress = progress + 1.0 / self.rate.max(10.0);
@@ -352,6 +358,12 @@ mod tests {
             ("a success ends it", PROBING, &[Refuse(100, 15.0), Serve(1, 1.0)], 96.0..=98.0),
             ("5% of strays", PROBING, &[Stray(10_000, 20)], 100.0..=1e4),
             ("a third is no stray", PROBING, &[Stray(2_000, 3)], 0.1..=1.0),
+            (
+                "a search from the lowest rate",
+                PROBING,
+                &[Stray(2_000, 3), Serve(40, 1e3)],
+                9.0..=13.0,
+            ),
         ];
         for (case, start, steps, expected) in table {
             let rate = run(&[start, steps], 0.0).0.unwrap();

@@ -17,7 +17,7 @@ use mtaio::policy::{
     PolicySettings, Retry, UnlessPermanent, give_up_if,
 };
 use mtaio::time::timeout;
-use mtaio::{GiveUp, RetryAfter, Runtime, RuntimeExt};
+use mtaio::{GiveUp, RetryAfter, Retryable, Runtime, RuntimeExt};
 use mtaio_test::{in_virtual_time, ms, on_every_runtime};
 
 type Calls = Policy<anyhow::Error>;
@@ -157,6 +157,39 @@ async fn outages_and_timeouts_set_no_limit<R: Runtime>(rt: R) {
     assert_eq!(hertz(&policy), None);
 }
 
+async fn an_inner_limiter_of_one_tenant_does_not_slow_the_others<R: Runtime>(rt: R) {
+    let policy = paced(&rt);
+    let tenant = RateLimiter::new(&rt, Rate::per_minute(1).unwrap(), 1).unwrap();
+    tenant.try_acquire().unwrap();
+
+    let start = rt.now();
+    for _ in 0..20 {
+        policy.run(async |_| Ok(tenant.try_acquire()?)).await.unwrap_err();
+    }
+    succeed(&policy).await.unwrap();
+    assert_eq!((rt.now(), hertz(&policy)), (start, None));
+}
+
+#[test]
+fn retryable_does_not_hide_an_errors_own_is_throttled() {
+    struct Busy;
+
+    impl Busy {
+        const fn is_throttled(&self) -> bool {
+            true
+        }
+    }
+
+    impl Retryable for Busy {
+        fn is_retryable(&self) -> bool {
+            true
+        }
+    }
+
+    let error = Arc::new(Busy);
+    assert!(error.is_retryable() && error.is_throttled());
+}
+
 async fn a_breaker_counts_outages_but_not_429s<R: Runtime>(rt: R) {
     let breaker = CircuitBreaker::builder(&rt).build().unwrap();
     let policy: Calls = Policy::builder(&rt).breaker(&breaker).adaptive_rate().build().unwrap();
@@ -261,6 +294,22 @@ async fn the_rate_recovers_after_a_time_of_only_429s<R: Runtime>(rt: R) {
     assert_near_quota(vendor.work_off(call).await);
 }
 
+async fn the_rate_recovers_in_minutes_after_a_third_of_all_calls_got_a_429<R: Runtime>(rt: R) {
+    let policy = paced(&rt);
+    for _ in 0..40 {
+        throttle(&policy, 1, Duration::ZERO).await;
+        succeed(&policy).await.unwrap();
+        succeed(&policy).await.unwrap();
+    }
+    assert!(hertz(&policy).unwrap() < 0.11, "{:?}", hertz(&policy));
+
+    let start = rt.now();
+    while hertz(&policy).unwrap() < 50.0 {
+        succeed(&policy).await.unwrap();
+    }
+    assert!(rt.now() - start < 240 * SECOND, "{:?}", rt.now() - start);
+}
+
 async fn the_rate_does_not_grow_while_idle<R: Runtime>(rt: R) {
     let policy = paced(&rt);
     throttle(&policy, 2, Duration::ZERO).await;
@@ -344,6 +393,7 @@ in_virtual_time! {
     errors_that_the_service_has_served_count_toward_the_quota,
     endpoints_share_the_rate,
     outages_and_timeouts_set_no_limit,
+    an_inner_limiter_of_one_tenant_does_not_slow_the_others,
     a_breaker_counts_outages_but_not_429s,
     the_wait_counts_toward_the_deadline_but_not_the_timeout,
     a_burst_is_not_rejected_because_the_first_rate_is_low,
@@ -351,6 +401,7 @@ in_virtual_time! {
     each_retry_and_each_hedged_call_waits_for_its_turn,
     retry_after_pauses_all_callers_once_none_is_served,
     the_rate_recovers_after_a_time_of_only_429s,
+    the_rate_recovers_in_minutes_after_a_third_of_all_calls_got_a_429,
     the_rate_does_not_grow_while_idle,
     a_reload_switches_the_stage_and_keeps_its_rate,
     each_key_has_its_own_rate_and_keeps_its_pause,
