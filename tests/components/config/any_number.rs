@@ -131,6 +131,7 @@ pub(crate) const ANY: &[(&str, &str)] = &[
     ("queue::Channel::try_get_batch", "zero takes none"),
     ("queue::Latch::count_down_by", "as many as remain"),
     ("queue::Latch::new", "zero is open"),
+    ("scope::AsyncClose::__close_shared", "no time is not to wait"),
     ("scope::AsyncClose::close_in", "no time is not to wait"),
     ("scope::ResourceScope::serve_until", "no time cuts everything off"),
     ("stream::Operator::poll_backlog", "a counter, given to the operator"),

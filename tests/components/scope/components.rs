@@ -262,7 +262,7 @@ async fn start_call(callers: &TaskExecutor, call: impl Future<Output: Send> + Se
 
 /// Closes the component itself, so that a paused thread can't make a scope cut it off.
 async fn error_within(resource: impl AsyncClose, limit: Duration) -> String {
-    let error = resource.close_in(limit).await.err().expect("closing should fail");
+    let error = resource.close_in(limit).await.expect_err("closing should fail");
     mtaio::with_causes(&*error.into())
 }
 
