@@ -52,7 +52,6 @@ struct Gateway {
     limits: Limits,
     /// The lines that devices have sent.
     intake: EventEmitter,
-    /// The results of the stages.
     results: EventEmitter,
     uploads: BatchWriter<Row>,
 }
