@@ -1,4 +1,8 @@
 //! Runs the tasks of a scope, and stops each one in its turn.
+//!
+//! Each task has its own token, because with a shared one, workers stop while the server still
+//! accepts their work. Any exit before a task's turn is a failure. Otherwise, a task that watches
+//! the wrong token would lose that work silently.
 
 use std::borrow::Cow;
 use std::mem;

@@ -5,6 +5,9 @@
 //! suspend or a migration, the next read finds it outside the window and asks the system. The
 //! counter is trusted again once two consecutive windows agree on its rate.
 //!
+//! The alternatives are worse: quanta can block for 200 ms while it calibrates, and the kernel's
+//! coarse clock lags by up to 10 ms.
+//!
 //! # Accuracy
 //!
 //! At the slowest counter that is accepted, 1 GHz, a window lasts 2.1 ms. An estimate is behind by:

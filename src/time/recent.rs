@@ -2,6 +2,8 @@
 //!
 //! It exists on x86-64, for runtimes whose clock is the system's. Everywhere else, these functions
 //! return [`Runtime::now`].
+//!
+//! Window limiters, `Deadline::after` and short timeouts read the exact clock instead.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
 //! The task: one implementation for every runtime, built on `spawn_detached` alone.
 //!
 //! Dropping, detaching, aborting, panics and the end of the runtime are handled here, so they can't
-//! differ between runtimes.
+//! differ between runtimes. On smol, for example, awaiting its own task after shutdown panics.
 
 mod blocking;
 mod error;

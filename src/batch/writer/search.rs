@@ -12,6 +12,12 @@
 //! 5. During a backoff, the oldest item goes alone if it is a `write` that has used half of its
 //!    time. Its refusal is no part of the run, and the backoff continues. So writes don't wait for
 //!    each other's backoffs, and no more items are called invalid than without this rule.
+//!
+//! If such a `write` restarted the backoff, a client with a short limit would never learn that its
+//! item is invalid.
+//!
+//! The writer never sends a later item to test the sink. That would tell a run of invalid items
+//! from a wrong schema, but silently change the order.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
 //! The state of one quorum read. It makes no calls: it is fed replies, and says what to do next.
+//!
+//! A quorum is always a majority. If one of two nodes could confirm a removal, the other would
+//! bring the value back once the removing process has exited, and no call would fail.
 
 use super::error::ReplicaError;
 use super::read::{Held, Newest};

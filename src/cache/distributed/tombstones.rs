@@ -2,6 +2,10 @@
 //!
 //! A replica that has missed a removal keeps the old value. Once the process that would replay the
 //! removal is gone, only the other replicas' tombstones hide that value, so they must outlive it.
+//!
+//! A process that only removes keys can't know how long their values live, so a removal first reads
+//! its key. The result lengthens only that key's tombstone, so one value without a TTL doesn't make
+//! all tombstones permanent.
 
 use std::mem;
 use std::sync::Arc;

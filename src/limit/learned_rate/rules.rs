@@ -9,6 +9,10 @@
 //! and served calls raise the rate again. If they don't, a halved rate shows that, and a share of up
 //! to 15% is tolerated until a long run of served calls shows that it has ended.
 //!
+//! Without that tolerance, 5% of stray 429s would leave a few percent of the quota. For the same
+//! reason, one `Retry-After` doesn't pause all callers. Competing instances can look like stray
+//! 429s, and then get more 429s for a while.
+//!
 //! Times are in seconds, and rates in calls per second.
 
 /// The first cut comes before much has been served, so it leaves at least this rate.

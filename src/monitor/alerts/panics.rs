@@ -1,4 +1,7 @@
 //! Tracks the series that are missing because their collector panics, as opposed to those that are gone.
+//!
+//! Only the alerts that need those series are held. Holding whole rules would let one bad collector
+//! delay the resolves of every other component that has the same metric.
 
 use std::sync::Arc;
 

@@ -16,6 +16,9 @@
 //! Whenever anything else happens, the timeout leaves and creates its own timer: if its waker or
 //! its deadline changes, if it is polled between the ring and its deadline, or if the runtime shuts
 //! down. Wakers, timers and runtimes are user code, so none is used or dropped under the lock.
+//!
+//! Waking each task to create its own timer would poll it twice, and delay the last of many
+//! timeouts that expire together.
 
 use std::cell::Cell;
 use std::mem;

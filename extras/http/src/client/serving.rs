@@ -1,4 +1,7 @@
 //! Tells the failure of one route from the outage of its host.
+//!
+//! If the breaker ignored slow 5xx responses too, one health check would hide an overload for good.
+//! Upstreams count every 5xx response, because an ejection locks out nobody.
 
 use std::time::Duration;
 

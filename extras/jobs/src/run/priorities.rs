@@ -3,6 +3,9 @@
 //! A store lets priorities take turns job by job, but it doesn't know how long jobs run: slow jobs would soon hold every
 //! worker. So each take carries a [quota](QueueInfo::overdue_quota), which keeps a priority at an eighth of the running jobs.
 //! With fewer than eight jobs running, one is too many, so the priority also pauses between its jobs.
+//!
+//! The store doesn't keep these counts, because they would go stale while an older release shares
+//! the queue.
 
 use std::time::Duration;
 

@@ -2,6 +2,12 @@
 //!
 //! A key's bucket holds its fetched tokens, its pause and its local fallback. If each request got a
 //! new one, an outage would admit every request.
+//!
+//! A plan isn't part of its bucket's name, or each change of plan would grant a full burst.
+//!
+//! The server doesn't store a bucket's rate, because earlier releases refuse a further field. So a
+//! request with a faster plan refills the bucket at that rate. The key's expiry reveals the rate,
+//! but a bucket that kept to it would lock a downgraded key out for hours.
 
 use std::collections::BTreeMap;
 use std::mem;

@@ -7,6 +7,9 @@
 //!
 //! This can't sustain itself. Each extra load needs another dropped regular load, and one that is
 //! dropped itself doesn't count. The first result ends the flight, and with it this state.
+//!
+//! Reordering the queue is no alternative. If the newest waiter always took over a dropped load, a
+//! patient caller would starve, and alternating would slow quiet keys.
 
 use std::time::Duration;
 

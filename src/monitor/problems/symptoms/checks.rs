@@ -2,6 +2,10 @@
 //!
 //! Counters can't tell a hang from a long wait that is by design, so anything that a healthy
 //! program can show is only an `Info`, and its text claims no more than the metrics prove.
+//!
+//! A hang is judged by an age, because input without output also fits a cache that is seldom
+//! loaded, an event without a listener, or a debouncer with a long delay. A broker's fetch has no
+//! age, because an idle one waits too.
 
 use super::sum::{BROKEN_BODIES, OPENTELEMETRY_BROKEN_BODIES, Sum};
 use crate::monitor::alerts::alert::Severity::{self, Critical, Info, Warning};

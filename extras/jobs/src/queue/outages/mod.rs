@@ -1,4 +1,12 @@
 //! Tracks the outages of a queue's groups, in the memory of this instance.
+//!
+//! Stores know nothing of outages. If `wait_out_outages` paused a group in the store, one instance
+//! with a broken network would stall the others. Instead, an instance that only fails lets the
+//! others take first. A large backlog's retries are spread over time, because a take that skips
+//! groups would need a migration.
+//!
+//! The setting is off by default, since a job that always fails in an idle group looks like an
+//! outage.
 
 mod recent;
 mod rules;

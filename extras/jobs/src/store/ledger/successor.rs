@@ -2,6 +2,9 @@
 //!
 //! A successor has no row in its per-key queue. It only reserves a position there, which is enough because its predecessor
 //! is ahead of it, so no job behind that position can start before the successor takes over.
+//!
+//! An older release would never remove such a row. The price is that a successor can't hold a place
+//! in another key than its predecessor's.
 
 use super::Ledger;
 use super::moves::key_queue_row;

@@ -5,6 +5,10 @@
 //! that ignores a wakeup is passed over, provided that a later one is being polled.
 //!
 //! Only the turn moves. A waiter takes its tokens or permits itself, while it is being polled.
+//!
+//! If an idle waiter were served instead, its tokens would later be spent in one burst, and other
+//! instances would go without. It gets about 100 ms before it is passed over, so that a busy
+//! machine keeps FIFO order.
 
 mod state;
 mod watcher;
