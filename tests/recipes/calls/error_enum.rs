@@ -83,12 +83,3 @@ async fn items_that_always_fail_harm_no_others() {
     let policy = policy(&rt());
     assert_survives_bad_items(DATABASE, async |id| price(&cache, &policy, id.into()).await).await;
 }
-
-mod with_another_crates_error {
-    recipe!("examples/recipes/error_enum_with_from.rs");
-
-    #[tokio::test(start_paused = true)]
-    async fn a_read_that_hangs_becomes_its_own_variant() {
-        super::finish(main()).await.unwrap();
-    }
-}

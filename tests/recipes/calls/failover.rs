@@ -1,6 +1,7 @@
-//! Two regions, of which the first is preferred.
+//! The program of "Failover": two regions, of which the first is preferred.
 
 use futures::future::join_all;
+use mtaio_tokio::Tokio;
 use tokio::time::sleep;
 
 use super::{rt, timed};
@@ -8,14 +9,33 @@ use crate::support::callers::{impatient, with_deadline};
 use crate::support::sweeps::{assert_overload_ends_at_a_light_load, assert_survives_bad_items};
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("examples/recipes/failover_client.rs", get);
+recipe!("docs/components/failover.md#usage", price);
 
 const EU: Service = Service("eu.example");
 const US: Service = Service("us.example");
 
-async fn get(host: &'static str, _path: &str) -> anyhow::Result<u32> {
+async fn price(host: &'static str) -> anyhow::Result<u32> {
     Service(host).call(0).await?;
-    Ok(if host == EU.0 { 1 } else { 2 })
+    Ok(if host == EU.0 { 1 } else { 42 })
+}
+
+/// Keeps the program's endpoints and policy for more than one call.
+struct Client {
+    regions: Endpoints<&'static str>,
+    policy: Policy<anyhow::Error>,
+}
+
+impl Client {
+    fn new(rt: &Tokio) -> anyhow::Result<Self> {
+        let regions = Endpoints::in_order(["eu.example", "us.example"]).build(rt)?;
+        let retry = Retry::builder().unless_permanent().build()?;
+        let policy = Policy::builder(rt).retry(retry).timeout(Duration::from_secs(1)).build()?;
+        Ok(Self { regions, policy })
+    }
+
+    async fn price(&self) -> anyhow::Result<u32> {
+        self.regions.run(&self.policy, async |host, _| price(&host).await).await.flatten_err()
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -32,10 +52,10 @@ async fn no_call_fails_during_an_outage_and_traffic_returns_after_it() {
     for fault in [Fault::Fail, Fault::Hang, Fault::Throttle(30 * SECOND), Fault::Delay(MINUTE)] {
         EU.start_incident(fault);
         for result in finish(join_all((0..50).map(|_| client.price()))).await {
-            assert_eq!(result.unwrap(), 2, "{fault:?}");
+            assert_eq!(result.unwrap(), 42, "{fault:?}");
         }
         let calls = EU.called().len();
-        assert_eq!(finish(client.price()).await.unwrap(), 2);
+        assert_eq!(finish(client.price()).await.unwrap(), 42);
         assert_eq!(EU.called().len(), calls, "{fault:?}: the region should be skipped");
 
         EU.recover();
@@ -64,7 +84,7 @@ async fn it_recovers_as_soon_as_one_of_two_failed_regions_does() {
     }
 
     US.recover();
-    assert_eq!(finish(client.price()).await.unwrap(), 2);
+    assert_eq!(finish(client.price()).await.unwrap(), 42);
 }
 
 #[tokio::test(start_paused = true)]

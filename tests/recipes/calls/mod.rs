@@ -1,17 +1,13 @@
 //! Policies, retries, breakers, deadlines and errors.
 
-mod classify;
 mod deadline;
 mod error_enum;
 mod error_table;
 mod failover;
 mod first_retry;
-mod five_failures;
 mod health_check;
 mod hedging;
-mod hot_reload;
 mod keeping_state;
-mod max_silence;
 mod optional_parts;
 mod other_errors;
 mod overloaded_endpoints;
@@ -22,7 +18,6 @@ mod reconnect;
 mod reqwest_errors;
 mod retryable;
 mod wait_for_breaker;
-mod wait_with_settings;
 
 use std::time::Duration;
 

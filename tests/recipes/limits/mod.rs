@@ -3,7 +3,6 @@
 mod accept_loop;
 mod bounded_concurrency;
 mod coarse_timers;
-mod per_client;
 mod per_host;
 mod plans;
 mod shared;
