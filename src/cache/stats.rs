@@ -29,6 +29,10 @@ use super::local::ttl_cache::TtlCache;
 /// | many `replacements` | values are written more than read | insert on read |
 /// | any `rejections` | values are too heavy for a shard | more capacity or fewer `shards` |
 /// | many `misses`, few `insertions` | loads fail, or keys change during them | check `load_failures` |
+///
+/// To compare capacities and eviction policies, record the keys that you look up, replay them, and
+/// read `hit_rate`. Double the capacity until the hit ratio levels off. If no capacity helps,
+/// remove the key's fields that don't affect the value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct CacheStats {

@@ -142,6 +142,11 @@ impl<R: Runtime, M, S: TryStream, P> RetryStream<R, M, S, P> {
     ///
     /// Set it for a server that may send a greeting and then disconnect.
     ///
+    /// A successful connection alone resets nothing. So if a feed can be quiet, start each
+    /// connection with an item of your own, such as `Connected`, and set this time. The number that
+    /// your function receives counts those items too, and would skip data, so track the position
+    /// yourself.
+    ///
     /// # Errors
     ///
     /// [`ConfigError`] if `time` is zero or more than 100 years.

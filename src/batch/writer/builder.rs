@@ -96,7 +96,8 @@ impl<T> BatchWriterBuilder<T> {
     /// Sets the maximum number of items that the writer holds, including the batch that is being
     /// written. Default: 10,000, or four batches if that is more.
     ///
-    /// To ride out an outage without rejections, allow for all items that arrive during it.
+    /// To ride out an outage without rejections, allow for all items that arrive during it. At 100
+    /// items a second, the default lasts for 100 s.
     #[doc(alias = "capacity")]
     pub const fn max_pending(mut self, items: usize) -> Self {
         self.limits.max_pending = Some(items);
@@ -120,6 +121,9 @@ impl<T> BatchWriterBuilder<T> {
     /// instance sends a full batch, so **the sink must serve `instances × max_size` items within
     /// `limit`**, or the retries keep it overloaded. The same goes for a timeout inside your
     /// function, so give its HTTP client none.
+    ///
+    /// After a long hang, the default limit has grown. The writer can then take 6 minutes to notice
+    /// that the sink is back.
     pub const fn timeout(mut self, limit: Duration) -> Self {
         self.limits.timeout = limit;
         self.limits.max_timeout = limit;
@@ -157,7 +161,8 @@ impl<T> BatchWriterBuilder<T> {
     /// error. It can downcast that error, unless the call returned an `anyhow::Error`, which hides
     /// its contents once it is boxed. At the end of a shutdown, the hook gets all remaining items
     /// together, and an error whose source, if any, has the message of the last failure. It never
-    /// gets rejected items.
+    /// gets rejected items. A discarded item may have been stored, if its call timed out or was
+    /// cancelled.
     ///
     /// The hook runs in the writer's task, or wherever the runtime drops that task. Later batches,
     /// flushes and shutdowns wait for it, so keep it short. If it panics, the writer carries on.
@@ -194,6 +199,13 @@ impl<T: Clone + Send + 'static> BatchWriterBuilder<T> {
     ///
     /// Don't await this writer's own methods inside `write`, since they wait for the running call.
     /// If the runtime has already shut down, the writer rejects all items.
+    ///
+    /// Don't block the thread inside `write`, or the timeout can't end the call. Use `rt.unblock`.
+    /// If you keep a connection in a `Mutex<Option<_>>`, take it out for the call, and put it back
+    /// only after a success. A call that times out can leave half a message on it.
+    ///
+    /// Return an error instead of panicking. A sink that panics in an outage, as with `unwrap`,
+    /// loses about 20 items in an hour.
     ///
     /// # Errors
     ///

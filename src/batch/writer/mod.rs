@@ -221,7 +221,9 @@ impl<T> BatchWriter<T> {
     ///
     /// The item doesn't wait for its batch to fill, but items that arrive during a call share the
     /// next one (*group commit*). Concurrent writes keep the order of their first polls. The wait,
-    /// also for room, ends after `limit`, or at the inherited deadline.
+    /// also for room, ends after `limit`, or at the inherited deadline. A valid write can time out
+    /// in the backoffs that follow a run of invalid puts. So a consumer that retries its writes
+    /// needs a limit of twice the time of such a run.
     ///
     /// # Errors
     ///
@@ -295,8 +297,8 @@ impl<T> BatchWriter<T> {
     /// [`RetryAfter`](crate::RetryAfter) ends too late.
     ///
     /// If there is no time both to search a refused batch of puts and to write the later batches,
-    /// it discards that batch whole. If calls have failed for ten minutes, it searches in its last
-    /// 30 s for one item that blocks the others, and discards it.
+    /// it discards that batch whole, up to eight in a row. If calls have failed for ten minutes, it
+    /// searches in its last 30 s for one item that blocks the others, and discards it.
     ///
     /// If the running call has already taken 10 s, and ten times as long as successful calls, it
     /// gets a third of the limit. It is then cancelled and retried. Any other call that hangs uses

@@ -33,6 +33,9 @@ pub trait Broker: Send + Sync + 'static {
 
     /// Your client's error, `anyhow::Error` or a boxed error.
     ///
+    /// With anyhow, convert a boxed error such as `async_nats::Error` with
+    /// `anyhow::Error::from_boxed`.
+    ///
     /// An error counts as an outage, and the call is retried with a backoff of 0.1 to 10 s. The
     /// exception is a [`GiveUp`](crate::GiveUp), however it is wrapped. A panic is treated like a
     /// `GiveUp`.

@@ -111,7 +111,7 @@ impl ConsumerBuilder {
     }
 
     /// Sets how many dead letters are kept, approximately. Beyond that, the oldest are dropped.
-    /// Default: 1,000,000.
+    /// Default: 1,000,000, which can fill a shared server.
     pub const fn max_dead(mut self, entries: u64) -> Self {
         self.max_dead = entries;
         self

@@ -87,7 +87,10 @@ impl Publisher {
 
     /// Publishes an entry with one or more fields, and returns its id.
     ///
-    /// If the server is full, the stream is still trimmed. So a lower capacity makes room.
+    /// If the server is full, the stream is still trimmed. So a lower capacity makes room. With
+    /// `DropOldest`, that also trims unfinished entries. To keep those, run `XTRIM orders MINID id`
+    /// instead. Use the lowest id that `XINFO GROUPS orders` or any group's `XPENDING orders group`
+    /// shows.
     ///
     /// # Errors
     ///
