@@ -3,5 +3,4 @@
 mod autosave;
 mod bad_id;
 mod deletion;
-mod limited_sync;
 mod lookups;
