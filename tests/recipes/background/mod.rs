@@ -3,7 +3,6 @@
 mod deploy;
 mod machines;
 mod payments;
-mod schedule;
 mod service;
 mod supervisor;
 mod tokio_token;

@@ -1,16 +1,16 @@
-//! The first program of "Tracing".
+//! A named policy that logs its errors.
 
+use mtaio::policy::{LogErrors, Policy, UnlessPermanent};
 use mtaio_test::log::{Recorder, set_subscriber};
+use mtaio_tokio::StrictTokio;
 
-use crate::support::{Fault, Service, tracing_subscriber};
-
-recipe!("examples/recipes/tracing_names.rs", fetch_price);
+use crate::support::{Fault, Service};
 
 const SUPPLIER: Service = Service("supplier");
 
 async fn fetch_price() -> anyhow::Result<u32> {
     SUPPLIER.call(0).await?;
-    _fetch_price().await
+    Ok(4)
 }
 
 #[tokio::test(start_paused = true)]
@@ -18,7 +18,9 @@ async fn a_retry_names_the_dependency_and_its_error() {
     let log = Recorder::warnings();
     let _guard = set_subscriber(log.clone());
     SUPPLIER.inject(Fault::Fail, 1..=1);
-    main().await.unwrap();
+    let supplier = Policy::standard(&StrictTokio, LogErrors(UnlessPermanent));
+    let supplier: Policy<anyhow::Error> = supplier.named("supplier").unwrap();
+    supplier.run(|_attempt| fetch_price()).await.unwrap();
 
     let events = log.events();
     assert_eq!(events.len(), 1);

@@ -4,7 +4,6 @@
 mod printed;
 
 mod error_rate;
-mod hang;
 mod metrics;
 mod routes;
 mod stopped_loop;

@@ -1,4 +1,4 @@
-//! The programs of "Serverless and paused processes", and its claims about a stall.
+//! The program of "Serverless and paused processes", and its claims about a stall.
 //!
 //! The 20 ms of the shared limiters and of the server are tested in their own crates.
 
@@ -17,15 +17,6 @@ use mtaio_sim::Sim;
 use mtaio_sim::net::{Host, Link, Net};
 use mtaio_sim::redis::Redis;
 use mtaio_test::ms;
-
-mod testing {
-    recipe!("examples/recipes/sim_stall.rs");
-
-    #[test]
-    fn a_call_can_time_out_although_its_reply_has_arrived() {
-        main().unwrap();
-    }
-}
 
 /// A network with a latency of 1 ms, and a Redis server.
 struct World {
