@@ -18,6 +18,9 @@ use crate::{CurrentSleep, CurrentTokio};
 /// also panics there, unless the timer was created inside a tokio runtime. A timer also panics in a
 /// runtime without timers. The clocks work anywhere.
 ///
+/// Dropping a busy component after its runtime has ended can cause the same panic, if the
+/// component's cleanup needs a task.
+///
 /// # Examples
 ///
 /// ```

@@ -46,6 +46,9 @@ impl<T> Outcome<T> {
 impl<T, E> Outcome<Result<T, E>> {
     /// Returns the value of a body that returned `Ok`, if every resource closed.
     ///
+    /// If the body fails and a resource also fails to close, `flatten_err` on the result returns
+    /// only the body's error. The others are logged, and are in `close_errors`.
+    ///
     /// # Errors
     ///
     /// [`ScopeError`] if the body failed or panicked, or if a resource did not close. The body's value is dropped even

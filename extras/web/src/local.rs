@@ -15,6 +15,8 @@ use crate::Exception;
 /// Its output must still be `Send`, so convert any `JsValue` into a Rust value inside the future. [`Exception`] does
 /// that for errors.
 ///
+/// It also wraps captured values, such as JavaScript handles: `let api = local(api);`.
+///
 /// # Panics
 ///
 /// If the value is used or dropped on another thread. Pages, workers and Node all run a program on a single thread.

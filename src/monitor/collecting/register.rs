@@ -156,6 +156,11 @@ impl Registry {
     /// registry from holding the component alive, capture a [`Weak`](std::sync::Weak) and return `None` once the
     /// component is gone.
     ///
+    /// Keep the `Arc` behind that `Weak` for as long as you want the metrics, because a clone of
+    /// the component doesn't keep it alive. For example, `cached` holds only a clone of its cache.
+    ///
+    /// To watch a stream's `Progress`, store each report in an `Observable`, and return its value.
+    ///
     /// # Examples
     ///
     /// ```
