@@ -1,4 +1,5 @@
-//! The rows that describe a queue and its groups, as documented in `docs/internals/formats.md`. Any change here is a format change.
+//! The rows that describe a queue and its groups. Any change here is a format change: see
+//! `docs/internals/formats.md`.
 
 use super::StoreError;
 use super::entry::Place;

@@ -1,4 +1,5 @@
-//! The rows that describe a job, as documented in `docs/internals/formats.md`. Any change here is a format change.
+//! The rows that describe a job. Any change here is a format change: see
+//! `docs/internals/formats.md`.
 
 use super::fields::{Fields, put_numbers, put_text, rank, unknown};
 use super::marks::Marks;

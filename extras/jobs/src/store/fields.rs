@@ -1,4 +1,4 @@
-//! The numbers and strings that row values consist of, as described in `docs/internals/formats.md`.
+//! The numbers and strings that row values consist of. Any change here is a format change.
 
 use super::{Priority, StoreError};
 

@@ -1,4 +1,4 @@
-//! The last part of an [`Entry`](super::entry::Entry), as documented in `docs/internals/formats.md`.
+//! The last part of an [`Entry`](super::entry::Entry). Any change here is a format change.
 //!
 //! Older releases preserve these bytes without knowing them, so after a rollback they may be stale. Values that describe
 //! the job's current state are therefore stored with a copy of that state, and ignored if it has changed.

@@ -1,4 +1,4 @@
-//! The encoding of row keys, as described in `docs/internals/formats.md`. Any change here is a format change.
+//! The encoding of row keys. Any change here is a format change: see `docs/internals/formats.md`.
 
 /// The oldest format that is read. It is a subset of [`FORMAT`].
 #[cfg(feature = "file")]
