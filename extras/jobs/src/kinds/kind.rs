@@ -14,7 +14,8 @@ use crate::{JobQueueBuilder, Priority, Push};
 /// one enum, and implement this trait for the enum.
 ///
 /// A job with [a field that a worker doesn't know](JobQueueBuilder::ignore_unknown_fields) waits
-/// for a release that does. Before you change the type, see [Deploying changes: Jobs].
+/// for a release that does. But it runs without a field that is in or beside a `flatten`, or in an
+/// internally tagged or untagged enum. Before you change the type, see [Deploying changes: Jobs].
 ///
 /// # Examples
 ///

@@ -501,8 +501,9 @@ impl<T, C> JobQueueBuilder<T, C> {
     ///
     /// The check needs the [`Json`] codec. It skips jobs that were pushed from SQL or as a
     /// `serde_json::Value`, and those whose own type ignores one of their fields, as with
-    /// `skip_deserializing`. It can miss a field in or beside a `flatten`, and in an untagged or
-    /// internally tagged enum. See [Deploying changes: Jobs].
+    /// `skip_deserializing`. It also doesn't see a field in or beside a `flatten`, or in an
+    /// untagged or internally tagged enum. Such a job doesn't wait, and runs without the field. See
+    /// [Deploying changes: Jobs].
     ///
     /// [Deploying changes: Jobs]: ../mtaio/guide/deploying/index.html#jobs
     pub const fn ignore_unknown_fields(mut self) -> Self {
