@@ -222,7 +222,8 @@ impl ReceiveDeadline<Undecided> {
         Ok(Self { settings, choice: PhantomData })
     }
 
-    /// Lets a caller shorten the limit with `x-request-timeout-ms` or `grpc-timeout`.
+    /// Lets a caller shorten the limit with `x-request-timeout-ms` or `grpc-timeout`. Malformed
+    /// values are ignored.
     ///
     /// Use this only if all callers are your own services. A caller's deadlines can be too short for
     /// your dependencies. They then respond with 504, which opens their circuit breakers for all callers.

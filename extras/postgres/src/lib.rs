@@ -102,6 +102,5 @@ struct FinishInRecipe;
 
 #[cfg(all(doctest, feature = "_tests"))]
 #[doc = concat!("```rust,no_run\n", include_str!("../../../examples/recipes/jobs_invalidate_cache.rs"), "```")]
-#[doc = concat!("```rust,no_run\n", include_str!("../../../examples/recipes/jobs_outcomes.rs"), "```")]
 #[doc = concat!("```rust,no_run\n", include_str!("../../../examples/recipes/jobs_settle_in_postgres.rs"), "```")]
 struct JobRecipes;

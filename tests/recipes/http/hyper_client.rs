@@ -1,5 +1,13 @@
 //! A client for two stock servers on the simulated network.
 
+use std::time::Duration;
+
+use http::Request;
+use http_body_util::BodyExt;
+use mtaio::Network;
+use mtaio::time::timeout;
+use mtaio_http::{ClientLayer, ClientService};
+use mtaio_hyper::Client;
 use mtaio_test::callers::Callers;
 
 use super::upstream::{BODIES, serve};
@@ -7,10 +15,21 @@ use crate::jobs::simulated::{net, simulate, sleep};
 use crate::support::sweeps::assert_overload_ends_at_a_light_load;
 use crate::support::{Capacity, Fault, MINUTE, SECOND, Service};
 
-recipe!("examples/recipes/hyper_client.rs");
-
 const FIRST: Service = Service("stock-a");
 const SECOND_CHOICE: Service = Service("stock-b");
+
+fn client(rt: &impl Network) -> anyhow::Result<ClientService<Client>> {
+    let layer = ClientLayer::new(rt)?.upstreams(["http://stock-a", "http://stock-b"])?;
+    Ok(layer.wrap(Client::new(rt)))
+}
+
+async fn print_stock(rt: &impl Network, client: &ClientService<Client>) -> anyhow::Result<()> {
+    let response = client.send(Request::get("/items/7").body(String::new())?).await?;
+    anyhow::ensure!(response.status().is_success(), "status {}", response.status());
+    let body = timeout(rt, Duration::from_secs(10), response.collect()).await??;
+    println!("{:?}", body.to_bytes());
+    Ok(())
+}
 
 #[test]
 fn requests_avoid_a_server_during_each_outage_and_return_afterwards() {

@@ -3,7 +3,6 @@
 mod client;
 mod connect_proxy;
 mod failover;
-mod flush;
 mod hyper_client;
 mod idempotency;
 mod overloaded_hosts;

@@ -1,18 +1,33 @@
 //! A client whose hosts have an adaptive limit each.
 
 use std::io;
+use std::time::Duration;
 
 use futures::FutureExt;
 use http::{Request, Response};
-use mtaio::policy::PolicySettings;
+use mtaio::limit::{Adaptation, AdaptiveConcurrency};
+use mtaio::policy::{Endpoints, PolicySettings};
+use mtaio::{ConfigError, Runtime};
+use mtaio_http::{ClientLayer, client::BaseUrl};
 use mtaio_sim::Sim;
 
 use crate::support::SECOND;
 use crate::support::regions::simulate;
 
-recipe!("examples/recipes/http_host_limits.rs");
-
 const URLS: [&str; 2] = ["https://eu.example", "https://us.example"];
+
+fn layer(rt: &impl Runtime, urls: Vec<BaseUrl>) -> Result<ClientLayer, ConfigError> {
+    let hosts = Endpoints::in_order(urls)
+        .configure(|url, host| {
+            let limit = AdaptiveConcurrency::new(host.runtime(), Adaptation::new())?;
+            let limit = limit.max_wait(Duration::from_millis(500))?;
+            Ok(host.name(url.authority()).concurrency_limit(&limit))
+        })
+        .max_wait(Duration::from_millis(200))
+        .timeout(Duration::from_secs(1))
+        .build(rt)?;
+    Ok(ClientLayer::new(rt)?.upstream_endpoints(&hosts))
+}
 
 fn after_a_slowdown(load: f64, layer: impl FnOnce(&Sim) -> ClientLayer) -> [f64; 6] {
     simulate(0, async |rt, regions| {

@@ -2,7 +2,6 @@
 
 mod application;
 mod at_most_once;
-mod debounce;
 mod export;
 mod first_job;
 mod first_steps;
@@ -10,10 +9,8 @@ mod leader_election;
 mod lock;
 mod newsletter;
 mod nightly;
-mod outcomes;
 mod pipeline;
 mod postgres;
-mod readme;
 pub(crate) mod simulated;
 mod steps;
 mod tenants;

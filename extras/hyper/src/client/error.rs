@@ -91,6 +91,9 @@ impl RequestError {
     /// That is the case if no connection could be opened, if the connection closed before the request was written, or
     /// if an HTTP/2 server declined it with `GOAWAY` or `REFUSED_STREAM`.
     ///
+    /// After a failed connection or TLS handshake, the layer resends a `POST` up to twice, unless
+    /// the certificate was rejected. It resends a declined request up to five times.
+    ///
     /// [`mtaio_http::ClientLayer`]: ../mtaio_http/struct.ClientLayer.html
     pub fn is_unsent(&self) -> bool {
         self.undelivered().is_some()

@@ -36,6 +36,9 @@ use crate::rt::{Executor, Timer};
 /// The client has no request timeout and no retries: wrap it in [`mtaio_http::ClientLayer`] for those. It doesn't
 /// follow redirects, and uses a proxy only through [`ClientBuilder::connector`].
 ///
+/// To test your own server, use the client without that layer. The layer would retry a 503, and
+/// then open its circuit breaker.
+///
 /// # Examples
 ///
 /// ```

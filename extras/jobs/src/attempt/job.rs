@@ -329,6 +329,10 @@ pub trait JobExt: sealed::Sealed {
     ///
     /// A changed cursor resets the job's attempt count and backoff. An unchanged one is not written.
     ///
+    /// After a crash, the work since the last checkpoint runs again, so make that work idempotent.
+    /// The `on_cancel` handler shares the cursor. For two loops, make the cursor an enum with a
+    /// variant for each loop.
+    ///
     /// # Errors
     ///
     /// [`JobError`] if the cursor can't be encoded or is too large, or if the write fails. [`JobError::Cancelled`] as for a

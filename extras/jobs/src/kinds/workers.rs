@@ -127,6 +127,10 @@ impl<C: Clone + Send + Sync + 'static> Workers<C> {
     /// A scope gives its task's token a [deadline](CancellationToken::deadline). Jobs that
     /// still run a second before it are dropped and released, as by
     /// [`drain_within`](Self::drain_within). If under two seconds are left, they get half of that.
+    ///
+    /// Those jobs aren't lost, so the shutdown fails only if the store doesn't confirm the last
+    /// outcomes. If you or a supervisor cancel the token, it has no deadline, so limit the wait
+    /// with `drain_within`.
     #[doc(alias = "graceful shutdown")]
     pub fn until(mut self, token: &CancellationToken) -> Self {
         self.stop = token.clone();

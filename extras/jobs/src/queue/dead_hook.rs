@@ -29,7 +29,8 @@ pub struct FailedJob<T> {
     pub group: Option<String>,
     /// The value, or `None` if it can't be decoded.
     pub value: Option<T>,
-    /// The error that the dead job will have.
+    /// The error that the dead job will have. It can contain NUL, which PostgreSQL's `text`
+    /// rejects.
     pub error: String,
     steps: StepValues,
 }

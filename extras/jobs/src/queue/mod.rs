@@ -43,6 +43,11 @@ use crate::store::{Counts, DeadJob, StoreError};
 ///
 /// Queues with the same name in the same store also share their jobs, even across processes if the store is a server.
 ///
+/// Use a queue alone if its handler has to borrow local data. Otherwise, use `Jobs`, which lets
+/// several kinds of job share workers. Don't put a limiter inside the handlers for that, because
+/// jobs would time out while they wait for it. To move a queue's stored jobs to `Jobs`, give the
+/// kind the queue's name and codec, and give each schedule its old `name`.
+///
 /// # Examples
 ///
 /// ```
@@ -89,6 +94,10 @@ impl<T> JobQueue<T> {
     /// The gauges are as of this process's last call to the store. For 15 minutes after each call of this method, a
     /// background task refreshes them every 2 s, so they follow the store on any instance that is being monitored. For an
     /// exact result on demand, use [`counts`](Self::counts).
+    ///
+    /// To export the metrics of a queue that you use alone, call
+    /// `registry.watch("mails", move || mails.stats())`. Unlike `Jobs::watch`, that exports no
+    /// histograms.
     pub fn stats(&self) -> JobStats {
         self.shared.watch();
         self.shared.stats()

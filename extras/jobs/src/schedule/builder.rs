@@ -146,6 +146,10 @@ impl<T: Send + Sync + 'static, O> ScheduleBuilder<T, O> {
     /// store was unreachable or full. Skipped runs are logged and counted. By default, only the
     /// overlap policy decides which missed runs are pushed.
     ///
+    /// A new or renamed schedule has missed nothing. A schedule that you turn off and later turn on
+    /// again has missed all runs in between, so set this if you don't want them. If the expression
+    /// has changed meanwhile, its missed runs are always skipped.
+    ///
     /// This doesn't affect runs that are already in the queue: see [`overlap`](Self::overlap).
     ///
     /// The time must be at least 30 s.

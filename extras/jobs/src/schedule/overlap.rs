@@ -54,6 +54,11 @@ pub enum Overlap {
     /// So that catching up repeats no run, the queue keeps each run's id and result longer than
     /// other jobs': for 10,000 intervals or 45 days, whichever is shorter, and within a hundredth
     /// of its [`max_ids`](crate::JobQueueBuilder::remember).
+    ///
+    /// If the queue also has other jobs, check its limits. Once the runs' results reach
+    /// `max_result_bytes`, or their ids reach `max_ids`, the other jobs lose theirs as soon as they
+    /// end. Missed runs can also fill `max_jobs` or their group, so that other pushes are rejected.
+    /// Raise those limits, or give the schedule a kind of its own.
     Queue,
     /// The new run is skipped, unless the earlier one has failed and is awaiting a retry. Use it
     /// if only the latest run matters, as for a cleanup or a digest.

@@ -45,6 +45,9 @@ type Undo<T> = dyn Fn(Job<T>, Effects) -> BoxFuture<'static, Result<(), BoxError
 /// In each run, the job must succeed, and each of its [effects](Effects) must happen exactly once. Sleeps and retries take no
 /// real time. The work grows with the square of the number of awaits, so keep the job's loops short.
 ///
+/// The test runs only one job, so it finds no races between jobs. Real I/O and tokio's timers don't
+/// work in the simulator. Use mocks, and take the runtime from `effects.rt()`.
+///
 /// # Examples
 ///
 /// ```

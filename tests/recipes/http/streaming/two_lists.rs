@@ -1,20 +1,42 @@
 //! Chats and embeddings that share two servers.
 
+use std::time::Duration;
+
 use futures::TryStreamExt;
 use futures::future::join_all;
-use mtaio::policy::{Policy, PolicyError, PolicyStream, Retry};
+use mtaio::limit::ConcurrencyLimiter;
+use mtaio::policy::{Endpoints, Policy, PolicyError, PolicyStream, Retry};
 use mtaio_tokio::StrictTokio;
 use tokio::time::{Instant, sleep};
 
 use crate::support::streams::{End, Reply};
 use crate::support::{Fault, MINUTE, SECOND, Service, finish};
 
-recipe!("examples/recipes/streaming_two_lists.rs");
-
 const A: Service = Service("a.example");
 const B: Service = Service("b.example");
 const SLOTS: usize = 4;
 const DEADLINE: Duration = Duration::from_secs(30);
+
+#[derive(Clone)]
+struct Server {
+    host: &'static str,
+    slots: ConcurrencyLimiter,
+}
+
+/// Returns the lists for chats and for embeddings.
+fn lists(rt: &impl mtaio::Runtime) -> anyhow::Result<[Endpoints<Server>; 2]> {
+    let servers = [
+        Server { host: "a.example", slots: ConcurrencyLimiter::new(rt, 4)? },
+        Server { host: "b.example", slots: ConcurrencyLimiter::new(rt, 4)? },
+    ];
+    let list = || {
+        Endpoints::least_busy(servers.clone())
+            .configure(|server, endpoint| Ok(endpoint.concurrency_limit(&server.slots)))
+            .max_wait(Duration::from_millis(10)) // Then a call tries the next server.
+            .timeout(Duration::from_secs(10))
+    };
+    Ok([list().probe_streams_for(Duration::from_secs(150)).build(rt)?, list().build(rt)?])
+}
 
 type Chat = PolicyStream<'static, String, anyhow::Error>;
 
