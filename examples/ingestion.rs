@@ -1,6 +1,9 @@
 //! An ingestion: it splits files into chunks, embeds them with a flaky, rate-limited API, and
 //! inserts them through a small connection pool. It is stopped halfway, and then resumes.
 //!
+//! With a real API and database, give each call a timeout, or a call that hangs blocks the batches
+//! behind it. To pause after a 429, call a policy inside `embed`, and move the retry into it.
+//!
 //! ```text
 //! cargo run --example ingestion -- --runtime smol
 //! ```
