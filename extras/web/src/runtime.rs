@@ -10,7 +10,7 @@ use crate::{WebSleep, js, tasks};
 /// Pass `&Web` wherever a runtime is needed, even in a `static`. There is nothing to start, and it never shuts down.
 ///
 /// On Cloudflare Workers, requests can't share every component, and a shared cache needs a
-/// precaution: see [Runtimes: Browsers and Node].
+/// precaution: see [Cloudflare Workers](crate#cloudflare-workers).
 ///
 /// # Examples
 ///
@@ -26,8 +26,6 @@ use crate::{WebSleep, js, tasks};
 /// assert!(Web.now() - start >= Duration::from_millis(300));
 /// # }
 /// ```
-///
-/// [Runtimes: Browsers and Node]: ../mtaio/guide/runtimes/index.html#browsers-and-node
 #[doc(alias = "browser")]
 #[doc(alias = "JavaScript")]
 #[doc(alias = "wasm")]

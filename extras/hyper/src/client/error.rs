@@ -92,7 +92,8 @@ impl RequestError {
     /// if an HTTP/2 server declined it with `GOAWAY` or `REFUSED_STREAM`.
     ///
     /// After a failed connection or TLS handshake, the layer resends a `POST` up to twice, unless
-    /// the certificate was rejected. It resends a declined request up to five times.
+    /// the certificate was rejected. With `upstreams`, it tries the next host instead. It resends a
+    /// declined request up to five times.
     ///
     /// [`mtaio_http::ClientLayer`]: ../mtaio_http/struct.ClientLayer.html
     pub fn is_unsent(&self) -> bool {

@@ -260,8 +260,8 @@ pub trait JobExt: sealed::Sealed {
     /// | change the type of a value | if the stored JSON doesn't decode, the attempt fails, and the steps stay intact |
     /// | change a sleep's duration | a sleep that has begun keeps its wake time |
     ///
-    /// A job can also move from the new release to the old one, which ignores a new `version`
-    /// field. [Deploying changes: Steps] gives the safe order of deploys.
+    /// A job can also move from the new release to the old one. [Deploying changes: Steps] gives
+    /// the safe order of deploys.
     ///
     /// # Examples
     ///

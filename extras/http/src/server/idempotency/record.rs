@@ -8,10 +8,11 @@
 //! | running: a random number of the process that runs it | 16 |
 //! | running, or without a stored answer: the path hash, if the request has one | 8 |
 //! | answered: the status, and the number of header fields | 2 and 2 |
-//! | each header field: the lengths of name and value, and both | 4 and 4 |
+//! | each header field: its name and then its value, each after its length | 4 for each length |
 //! | the body | all others |
 //!
 //! An answer ends with its body, so it holds the path hash in its first header field instead.
+//! That field is `mtaio-path-hash`, has 16 hexadecimal digits, and isn't replayed.
 //!
 //! Numbers are big-endian. Instances running different versions of a service share these records.
 
