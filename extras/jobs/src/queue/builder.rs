@@ -252,10 +252,11 @@ impl<T, C> JobQueueBuilder<T, C> {
     /// keep their ids, and [a million](Self::max_dead) of them make the queue reject all pushes.
     ///
     /// **Give the processes that push this setting too**, so that they store each job's delay. On
-    /// PostgreSQL they always store it, unless you wrap the store in a type of your own. For a
-    /// delayed job without a stored delay, the time counts from the push if the job has a key, is
-    /// retried or snoozed, or is in PostgreSQL. Before you add the setting to a queue with such
-    /// jobs, start with a `time` above your longest delay, and lower it once they have run.
+    /// PostgreSQL they always store it, unless you wrap the store in a type of your own, or they
+    /// run an earlier release of mtaio. For a delayed job without a stored delay, the time counts
+    /// from the push if the job has a key, is retried or snoozed, or is in PostgreSQL. Before you
+    /// add the setting to a queue with such jobs, start with a `time` above your longest delay, and
+    /// lower it once they have run.
     ///
     /// On the other stores, the first attempt of a job without a key or a stored delay counts from
     /// when the job became ready. That time starts again if a shutdown releases the attempt. The
