@@ -54,7 +54,8 @@ impl Publisher {
     ///
     /// - [`Overflow::Error`] trims the oldest entry if every consumer group has finished it.
     ///   Otherwise, `publish` fails. It also fails if there is no group. One pending entry, or a
-    ///   group that nobody reads, is enough to block publishers once the stream is full.
+    ///   group that nobody reads, is enough to block publishers once the stream is full. It needs
+    ///   Redis 6.2 or later.
     /// - [`Overflow::DropOldest`] trims the oldest entries even if a group hasn't finished them, so
     ///   they are lost. Trimming is approximate, and keeps at least the capacity.
     ///
