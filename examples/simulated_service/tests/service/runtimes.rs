@@ -6,7 +6,7 @@ use mtaio::{Accept, CancellationToken, Network, RuntimeExt};
 use mtaio_hyper::{Client, Server};
 use mtaio_sim::net::Net;
 use mtaio_sim::redis::{Redis, Reply};
-use seats::{FailedRemoval, Fleet, instance};
+use simulated_service::{FailedRemoval, Fleet, instance};
 
 /// Starts the fleet, Redis and an instance on free ports of `ip`, and calls the instance.
 async fn serves_requests(rt: impl Network, ip: std::net::IpAddr) {

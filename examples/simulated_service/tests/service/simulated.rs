@@ -12,7 +12,7 @@ use mtaio_hyper::{Client, Server};
 use mtaio_sim::net::{Host, Link, Net};
 use mtaio_sim::redis::Redis;
 use mtaio_sim::{Explore, Sim};
-use seats::{FailedRemoval, Fleet, instance};
+use simulated_service::{FailedRemoval, Fleet, instance};
 
 const INSTANCES: [&str; 3] = ["seats-1", "seats-2", "seats-3"];
 

@@ -1,0 +1,77 @@
+//! The client of the vendor's API.
+
+use std::time::Duration;
+
+use anyhow::{Result, bail, ensure};
+use axum::body::{Body, to_bytes};
+use axum::http::{Request, Uri};
+use mtaio::error::FlattenErr;
+use mtaio::monitor::Registry;
+use mtaio::policy::{Policy, PolicySettings, UnlessPermanent};
+use mtaio::{GiveUp, Network};
+use mtaio_hyper::Client;
+
+/// Clones share the connections and the circuit breakers.
+#[derive(Clone)]
+pub(crate) struct Vendor {
+    client: Client,
+    url: String,
+    lookups: Policy<anyhow::Error>,
+    shipments: Policy<anyhow::Error>,
+}
+
+impl Vendor {
+    pub(crate) fn new(rt: &impl Network, url: &str, registry: &Registry) -> Result<Self> {
+        let is_http = |uri: Uri| matches!(uri.scheme_str(), Some("http" | "https"));
+        ensure!(url.parse().is_ok_and(is_http), "invalid vendor URL, expected http(s)://HOST");
+
+        let shipments = Policy::standard(rt, UnlessPermanent).named("shipments")?;
+        let lookups = Policy::standard(rt, UnlessPermanent).named("lookups")?;
+        lookups.apply(&PolicySettings {
+            timeout: Some(Duration::from_secs(1)),
+            deadline: Some(Duration::from_secs(2)),
+            ..Default::default()
+        })?;
+        registry.watch_policy("shipments", &shipments)?;
+        registry.watch_policy("lookups", &lookups)?;
+
+        let url = url.trim_end_matches('/').to_owned();
+        Ok(Self { client: Client::new(rt), url, lookups, shipments })
+    }
+
+    /// Returns the price in cents, or `None` if the vendor doesn't sell the item.
+    pub(crate) async fn price(&self, item: &str) -> Result<Option<u64>> {
+        self.lookups.run(|_attempt| self.get_price(item)).await.flatten_err()
+    }
+
+    /// Sends an order. The vendor ships only one order for each key, so a retry is safe.
+    pub(crate) async fn ship(&self, key: &str, order: &str) -> Result<()> {
+        self.shipments.run(|_attempt| self.post_order(key, order)).await.flatten_err()
+    }
+
+    async fn get_price(&self, item: &str) -> Result<Option<u64>> {
+        let request = Request::get(format!("{}/prices/{item}", self.url)).body(String::new())?;
+        let response = self.client.send(request).await?;
+        match response.status().as_u16() {
+            200 => {
+                let body = to_bytes(Body::new(response.into_body()), 4096).await?;
+                Ok(Some(serde_json::from_slice(&body)?))
+            }
+            404 => Ok(None),
+            status => bail!("the vendor responded with {status}"),
+        }
+    }
+
+    async fn post_order(&self, key: &str, order: &str) -> Result<()> {
+        let request = Request::post(format!("{}/shipments", self.url))
+            .header("content-type", "application/json")
+            .header("idempotency-key", key)
+            .body(order.to_owned())?;
+        match self.client.send(request).await?.status().as_u16() {
+            200..300 => Ok(()),
+            400 | 422 => bail!(GiveUp::new("the vendor refused the order")),
+            // A wrong URL or API key affects all orders, so they wait until you have fixed it.
+            status => bail!("the vendor responded with {status}"),
+        }
+    }
+}
