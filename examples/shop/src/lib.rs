@@ -106,7 +106,8 @@ impl JobKind for Order {
 }
 
 async fn ship(order: Job<Order>, vendor: Vendor) -> Result<()> {
-    let key = order.idempotency_key_with_kind(); // The same in every attempt.
+    // The same in every attempt, but not for another order that reuses the id much later.
+    let key = format!("{}-{}-{}", order.idempotency_key_with_kind(), order.item, order.quantity);
     vendor.ship(&key, &serde_json::to_string(&*order)?).await
 }
 
@@ -176,9 +177,10 @@ fn is_name(text: &str) -> bool {
     (1..=64).contains(&text.len()) && text.bytes().all(|c| c.is_ascii_alphanumeric() || c == b'-')
 }
 
-/// Logs the error instead of sending it, because it can reveal internal names.
+/// Doesn't send the error, because it can reveal internal names. The components log their own
+/// failures at a limited rate, so a flood of requests can't flood the log.
 fn unavailable(error: &anyhow::Error) -> Reply {
-    tracing::warn!("a request failed: {error:#}");
+    tracing::debug!("a request failed: {error:#}");
     (StatusCode::SERVICE_UNAVAILABLE, "try again later".into())
 }
 
@@ -189,11 +191,14 @@ fn admin_routes(jobs: &Jobs<Vendor>, password: &str, registry: Registry) -> Resu
 }
 
 fn start_monitor(rt: &impl Network, registry: &Registry) -> Result<Monitor> {
-    let failures = Signal::increase("mtaio_jobs_failed_total", Duration::from_mins(1));
+    let recent = |name| Signal::increase(name, Duration::from_mins(1));
+    let lasting = |rule: Rule| rule.for_at_least(Duration::from_mins(5));
     let monitor = Monitor::builder(rt)
         .registry(registry)
         .without_system()
-        .rule(Rule::above("orders_failing", failures, 0.0).for_at_least(Duration::from_mins(5)))
+        .rule(lasting(Rule::above("orders_failing", recent("mtaio_jobs_failed_total"), 0.0)))
+        .rule(lasting(Rule::above("store_failing", recent("mtaio_jobs_store_errors_total"), 0.0)))
+        .rule(Rule::above("orders_refused", recent("mtaio_jobs_refused_total"), 0.0))
         .rule(Rule::above("orders_dead", Signal::value("mtaio_jobs_dead"), 0.0))
         .on_alert(async |alert: &Alert| tracing::error!("{alert}")); // Your pager.
     Ok(monitor.start()?)

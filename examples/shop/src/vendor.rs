@@ -57,6 +57,7 @@ impl Vendor {
                 let body = to_bytes(Body::new(response.into_body()), 4096).await?;
                 Ok(Some(serde_json::from_slice(&body)?))
             }
+            // A wrong URL gives a 404 too, so check your vendor's own error code here.
             404 => Ok(None),
             status => bail!("the vendor responded with {status}"),
         }
@@ -65,12 +66,12 @@ impl Vendor {
     async fn post_order(&self, key: &str, order: &str) -> Result<()> {
         let request = Request::post(format!("{}/shipments", self.url))
             .header("content-type", "application/json")
-            .header("idempotency-key", key)
+            .header("idempotency-key", key) // Add your API key in the same way.
             .body(order.to_owned())?;
         match self.client.send(request).await?.status().as_u16() {
             200..300 => Ok(()),
             400 | 422 => bail!(GiveUp::new("the vendor refused the order")),
-            // A wrong URL or API key affects all orders, so they wait until you have fixed it.
+            // A wrong URL or API key affects all stored orders, so they wait for your fix.
             status => bail!("the vendor responded with {status}"),
         }
     }

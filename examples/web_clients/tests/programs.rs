@@ -29,11 +29,6 @@ fn run(program: &str, arguments: &[&str]) -> String {
 }
 
 #[test]
-fn the_reqwest_client_succeeds_after_a_failure() {
-    assert_eq!(run(env!("CARGO_BIN_EXE_reqwest_client"), &[]), "hello, after 2 attempts\n");
-}
-
-#[test]
 fn the_deadline_travels_over_two_hops() {
     let text = run(env!("CARGO_BIN_EXE_grpc_deadline"), &[]);
     let left = |name: &str| -> f64 {

@@ -7,7 +7,7 @@ use anyhow::Result;
 use axum::http::StatusCode;
 use axum::middleware::map_response;
 use mtaio::cache::{CacheNode, MemoryNode};
-use mtaio::{Network, Runtime, RuntimeExt};
+use mtaio::{Network, RuntimeExt};
 use mtaio_jobs::MemoryStore;
 use mtaio_jobs::store::JobStore;
 use mtaio_redis::RedisNode;
@@ -58,6 +58,20 @@ fn bad_input_is_rejected_before_it_is_stored() -> Result<()> {
 
         sim.advance(MINUTE).await;
         assert_eq!(vendor.shipped(), ["a1"]);
+        Ok(())
+    })
+}
+
+#[test]
+fn another_order_is_shipped_if_it_reuses_an_id_that_the_shop_has_forgotten() -> Result<()> {
+    Sim::run(0, async |sim| {
+        let (_net, vendor, client) = start(&sim).await?;
+        assert_eq!(post(&client, ORDERS, &order("a1", "tea", 1)).await?, 202);
+        sim.advance(Duration::from_hours(25)).await;
+        assert_eq!(post(&client, ORDERS, &order("a1", "tea", 2)).await?, 202);
+
+        sim.advance(MINUTE).await;
+        assert_eq!(vendor.shipped(), ["a1", "a1"]);
         Ok(())
     })
 }
