@@ -1,7 +1,6 @@
 //! The program of "Failover": two regions, of which the first is preferred.
 
 use futures::future::join_all;
-use mtaio_tokio::Tokio;
 use tokio::time::sleep;
 
 use super::{rt, timed};
@@ -26,7 +25,7 @@ struct Client {
 }
 
 impl Client {
-    fn new(rt: &Tokio) -> anyhow::Result<Self> {
+    fn new(rt: &mtaio_tokio::Tokio) -> anyhow::Result<Self> {
         let regions = Endpoints::in_order(["eu.example", "us.example"]).build(rt)?;
         let retry = Retry::builder().unless_permanent().build()?;
         let policy = Policy::builder(rt).retry(retry).timeout(Duration::from_secs(1)).build()?;
