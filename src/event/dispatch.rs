@@ -99,8 +99,9 @@ impl<'a> Dispatch<'a> {
     #[inline(always)]
     fn begin(&mut self) -> Option<Box<CallMemory>> {
         self.must_begin = false;
-        let event = &self.event.as_ref()?.event;
-        let Some((memory, poll)) = self.registry.begin(event) else {
+        let Routed { event, is_cancelled, .. } = &**self.event.as_ref()?;
+        let is_cancelled = is_cancelled.load(Ordering::Relaxed);
+        let Some((memory, poll)) = self.registry.begin(event, is_cancelled) else {
             // No poll was registered, so there is nothing to clean up.
             self.event = None;
             return None;
@@ -368,7 +369,7 @@ impl Routed {
             return registry.count_loop();
         }
 
-        let is_cancelled = AtomicBool::new(false);
+        let is_cancelled = AtomicBool::new(from.is_cancelled.load(Ordering::Relaxed));
         let routed = Self { event, place, pipe, before: Some(Arc::clone(from)), is_cancelled };
         if from.is_cancelled.load(Ordering::Relaxed) {
             Dispatch::of(registry, routed, only).give_up();

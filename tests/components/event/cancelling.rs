@@ -14,6 +14,7 @@ on_every_runtime!(
     seeds = 5;
     invalidations_run_in_order_also_behind_views_and_pipes,
     a_stopped_event_invalidates_nothing,
+    a_pipe_that_was_not_reached_adds_nothing_to_the_history,
     an_emit_that_has_only_yielded_still_invalidates,
     skipped_handlers_are_reported_but_not_called,
     an_invalidation_that_panics_is_reported_and_the_next_runs,
@@ -127,4 +128,17 @@ async fn an_invalidation_that_panics_is_reported_and_the_next_runs<R: Runtime>(r
     cancel_an_emit(&emitter).await;
     assert_eq!(errors.take(), [format!("handler {} panicked: on purpose", listener.id())]);
     assert!(next.is_empty());
+}
+
+async fn a_pipe_that_was_not_reached_adds_nothing_to_the_history<R: Runtime>(_: R) {
+    let emitter = EventEmitter::new();
+    let target = EventEmitter::new();
+    target.keep_last("number", 1).unwrap();
+    target.emit(Number(0)).await;
+    emitter.on_with(FIRST, hang);
+    emitter.pipe(&target);
+
+    cancel_an_emit(&emitter).await;
+    let kept = target.of::<Number>().recent();
+    assert_eq!(Vec::from_iter(kept.iter().map(|number| number.0)), [0]);
 }
