@@ -36,6 +36,7 @@ in_virtual_time!(
     seeds = 20;
     the_buffer_matches_a_model,
     a_stuck_shutdown_ends_at_its_limit,
+    an_idle_subscription_keeps_no_timer,
     a_handler_that_feeds_a_writer_loses_nothing_in_an_outage,
     the_metrics_have_the_names_that_installed_alert_rules_use,
 );
@@ -406,4 +407,17 @@ fn a_subscription_ends_with_its_runtime() {
     assert_eq!(block_on(emitter.emit(Number(2))).failed(), 2, "lost events should be reported");
     assert_eq!(block_on(before.shutdown(LONG)).unwrap_err().unfinished, 1);
     block_on(after.shutdown(LONG)).unwrap();
+}
+
+async fn an_idle_subscription_keeps_no_timer<R: Runtime>(rt: R) {
+    let counter = mtaio_test::TimerCounter::new(&rt);
+    let emitter = EventEmitter::new();
+    let clock = rt.clone();
+    let handler = async move |_: &Number| clock.sleep(ms(1)).await;
+    let numbers = emitter.of::<Number>();
+    let subscription = numbers.subscribe_buffered(&counter, Overflow::Block(1), handler).unwrap();
+
+    emitter.emit(Number(1)).await;
+    rt.sleep(ms(10)).await;
+    assert_eq!((subscription.stats().events, counter.live()), (1, 0));
 }
