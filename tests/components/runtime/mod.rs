@@ -7,6 +7,8 @@
 #![allow(clippy::expect_used, reason = "a test may fail")]
 #![allow(clippy::async_yields_async, reason = "these tests pass tasks and sleeps around")]
 
+#[cfg(target_os = "linux")]
+mod accepts;
 mod adapter;
 mod ambient;
 #[cfg(target_os = "linux")]
