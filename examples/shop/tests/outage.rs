@@ -25,7 +25,7 @@ fn an_order_survives_a_long_outage() -> anyhow::Result<()> {
         assert_eq!(get(&client, "http://shop/prices/tea").await?.1, "450");
         let order = r#"{"id": "a1", "item": "tea", "quantity": 2}"#;
         assert_eq!(post(&client, "http://shop/orders", order).await?, 202);
-        sim.advance(Duration::from_hours(1)).await;
+        sim.advance(Duration::from_hours(8)).await;
         assert!(vendor.shipped().is_empty());
 
         net.heal();
