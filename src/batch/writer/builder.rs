@@ -204,8 +204,8 @@ impl<T: Clone + Send + 'static> BatchWriterBuilder<T> {
     /// If you keep a connection in a `Mutex<Option<_>>`, take it out for the call, and put it back
     /// only after a success. A call that times out can leave half a message on it.
     ///
-    /// Return an error instead of panicking. A sink that panics in an outage, as with `unwrap`,
-    /// loses about 20 items in an hour.
+    /// Return an error instead of panicking. If a sink panics, as with `unwrap`, even a brief
+    /// failure can lose a valid item, and an outage loses about 20 items in an hour.
     ///
     /// # Errors
     ///
