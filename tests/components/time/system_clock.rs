@@ -228,7 +228,6 @@ fn an_idle_runtime_goes_back_to_sleep() {
 
 /// The test runs again in a child process, which is stopped past the alarm and some deadlines.
 #[cfg(target_os = "linux")]
-#[cfg_attr(not(target_arch = "x86_64"), ignore = "an emulator can't start the test binary")]
 #[test]
 fn timeouts_and_expiries_survive_sigstop() {
     use std::env;
@@ -256,7 +255,7 @@ fn timeouts_and_expiries_survive_sigstop() {
     }
 
     let test = thread::current().name().unwrap().to_owned();
-    let mut command = Command::new(env::current_exe().unwrap());
+    let mut command = mtaio_test::process::this_binary();
     command.args(["--exact", &test, "--nocapture"]).env(IS_CHILD, "1").stdout(Stdio::piped());
     let mut child = command.spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
