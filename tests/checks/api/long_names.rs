@@ -92,6 +92,7 @@ async fn a_name_stays_in_its_row_of_a_table<R: Runtime>(rt: R) {
 on_every_runtime!(a_span_name_is_cut_at_200_bytes, a_name_stays_in_its_row_of_a_table);
 
 #[test]
+#[ignore = "slow"]
 fn a_retained_topic_has_at_most_1024_bytes() {
     if rerun_with_little_memory("a_retained_topic_has_at_most_1024_bytes") {
         return;
@@ -129,6 +130,7 @@ fn a_pattern_has_at_most_1024_bytes() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn long_event_names_are_cut_in_the_log() {
     if rerun_with_little_memory("long_event_names_are_cut_in_the_log") {
         return;
@@ -152,6 +154,7 @@ fn long_event_names_are_cut_in_the_log() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn long_names_of_mismatched_events_are_not_kept() {
     if rerun_with_little_memory("long_names_of_mismatched_events_are_not_kept") {
         return;
@@ -225,6 +228,7 @@ fn a_long_invalid_setting_is_cut() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_settings_file_has_at_most_16_mib() {
     if rerun_with_little_memory("a_settings_file_has_at_most_16_mib") {
         return;

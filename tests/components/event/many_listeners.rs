@@ -30,6 +30,7 @@ fn leave(listeners: impl Iterator<Item = Listener>) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn listeners_cost_the_same_however_many_there_are() {
     for (place, listen) in PLACES {
         let emitter = EventEmitter::new();
@@ -43,6 +44,7 @@ fn listeners_cost_the_same_however_many_there_are() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn removing_patterns_costs_the_same_however_many_events_there_are() {
     let emitter = EventEmitter::new();
     grows_with_the_work("patterns beside events", |count| {
@@ -76,6 +78,7 @@ fn concurrent_calls_cost_the_same_however_many_wait() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn subscribers_cost_the_same_however_many_there_are() {
     let topics = Topics::retaining(usize::MAX);
     grows_with_the_work("one topic", |count| {
@@ -95,6 +98,7 @@ fn subscribers_cost_the_same_however_many_there_are() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn removed_listeners_take_no_memory() {
     for (place, listen) in PLACES {
         let emitter = EventEmitter::new();

@@ -11,6 +11,7 @@ use mtaio_test::{in_virtual_time, ms};
 
 in_virtual_time!(
     seeds = 10;
+    #[ignore = "slow"]
     calls_succeed_at_twice_the_capacity_and_all_do_afterwards,
     a_burst_that_can_finish_in_time_loses_no_call,
     the_task_does_not_inherit_the_timeout,

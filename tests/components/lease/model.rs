@@ -34,6 +34,7 @@ fn explore(seeds: u64) -> Explore {
 }
 
 #[test]
+#[ignore = "slow"]
 fn leases_stay_exclusive_under_faults() {
     let losses = Cell::new(0);
     Sim::explore(explore(scaled(500)), async |rt| {

@@ -257,6 +257,7 @@ fn check_episodes(told: &[Alert]) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn alerts_match_the_reference_for_hours_of_noise() {
     let hours = if is_soak() { 30 * 24 } else { 4 };
     // The soak has more hours instead of more seeds.

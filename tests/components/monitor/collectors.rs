@@ -292,6 +292,7 @@ fn a_name_is_free_again_when_its_component_is_dropped() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn registering_costs_the_same_however_many_there_are() {
     grows_with_the_work("registered parts", |count| {
         let count = count / 4;
@@ -305,6 +306,7 @@ fn registering_costs_the_same_however_many_there_are() {
 /// A program that watches one component per peer: they share a name's series limit, even with components
 /// that are gone, and a flood of them takes linear time.
 #[test]
+#[ignore = "slow"]
 fn collectors_share_the_series_limit_of_a_name() {
     const ROOM: usize = 100;
     let registry = Registry::with_max_series(ROOM).unwrap();

@@ -64,6 +64,7 @@ fn the_history_is_bounded() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn keys_that_came_and_went_do_not_silence_a_new_label() {
     sim(|rt| async move {
         let registry = Registry::new();

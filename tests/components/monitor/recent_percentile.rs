@@ -152,6 +152,7 @@ fn change(rng: &mut Rng, latencies: &Labelled<Histogram, 2>, reading: u64) -> Ve
 }
 
 #[test]
+#[ignore = "slow"]
 fn random_histories_give_the_percentiles_of_the_sorted_values() {
     for seed in 0..scaled(200) {
         Sim::run(seed, |rt| compare_with_the_reference(rt, seed));

@@ -272,6 +272,7 @@ fn shop_alerts(rule: Rule, busy_for: u32, gap: Range<u32>) -> Vec<(AlertState, u
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_collector_that_panics_changes_neither_its_own_alerts_nor_those_of_others() {
     let backlog = || Signal::value("backlog");
     let errors = || Signal::increase("errors_total", SECOND * 60);

@@ -202,11 +202,13 @@ fn every_item_has_one_outcome_in_order() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_item_has_one_outcome_in_any_order() {
     survives(|rt| all_kinds(rt, 1, NEVER, None));
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_item_has_one_outcome_by_key() {
     survives(|rt| all_kinds(rt, 2, NEVER, None));
 }

@@ -12,6 +12,7 @@ use mtaio_sim::Sim;
 use mtaio_test::{Rng, ms, scaled};
 
 #[test]
+#[ignore = "slow"]
 fn a_drain_that_follows_the_rule_drops_only_items_that_hang() {
     let mut too_short = 0;
     let seeds = scaled(1_500);

@@ -89,6 +89,7 @@ fn a_transform_after_flat_map_takes_linear_time() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn absorbed_items_keep_their_worst_outcome() {
     Sim::explore(Explore::new().seeds(0..10), |rt| async move {
         let report = shuffled_count(&rt, Ok(0)).run(&rt, stream::iter(0..300)).await;

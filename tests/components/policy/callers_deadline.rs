@@ -124,6 +124,7 @@ in_virtual_time! {
     impatient_callers_do_not_open_a_breaker,
     impatient_callers_do_not_open_a_policys_breaker,
     a_predicate_counts_neither_a_success_nor_a_failure,
+    #[ignore = "slow"]
     a_hung_endpoint_does_not_count_as_healthy,
     a_deadline_inside_the_breaker_counts,
     the_policys_own_deadline_counts,

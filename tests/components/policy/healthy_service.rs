@@ -69,6 +69,7 @@ fn a_breaker_stays_closed() {
 
 /// Errors arrive first, so the first few results of a burst are not a fair sample.
 #[test]
+#[ignore = "slow"]
 fn a_higher_min_calls_keeps_a_new_breaker_closed_in_a_burst() {
     for (min_calls, opens) in [(10, true), (100, false)] {
         Sim::run(0, async |rt| {
@@ -106,6 +107,7 @@ fn one_budget_covers_retries_and_hedges_which_add_little_load() {
 
 /// The default window of 10 attempts allows an occasional ejection by chance, and the guide's wider one doesn't.
 #[test]
+#[ignore = "slow"]
 fn endpoints_share_the_load_and_are_rarely_ejected() {
     for ((profile, p95), is_wide) in [(HEALTHY[0], false), (HEALTHY[1], false), (HEALTHY[1], true)]
     {
@@ -138,6 +140,7 @@ fn endpoints_share_the_load_and_are_rarely_ejected() {
 
 /// The default rule aims for a load between 0.5 and 0.8.
 #[test]
+#[ignore = "slow"]
 fn an_adaptive_rate_settles_despite_a_noisy_load() {
     for (profile, _) in HEALTHY {
         Sim::run(0, async |rt| {

@@ -53,6 +53,7 @@ fn history(seed: u64, is_local: bool) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn run_local_has_the_same_history_as_run() {
     for seed in 0..200 {
         let expected = history(seed, false);

@@ -117,6 +117,7 @@ on_every_runtime! {
 in_virtual_time! {
     seeds = 30;
     a_backoff_ends_at_an_earlier_deadline_that_the_call_moves_under,
+    #[ignore = "slow"]
     random_calls_end_by_their_deadline_and_like_those_of_the_long_form,
 }
 

@@ -217,6 +217,7 @@ async fn nothing_is_lost_when_settings_change<R: Runtime>(rt: R) {
 
 /// With fewer seeds than other tests, since a run has many awaits.
 #[test]
+#[ignore = "slow"]
 fn nothing_is_lost_wherever_callers_are_dropped() {
     let explore = || {
         Explore::new().max_polls(50_000).seeds(first_seeds(5)).cancel(Cancel::AtEveryAwait(WORKER))

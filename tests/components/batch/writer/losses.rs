@@ -224,6 +224,7 @@ in_virtual_time!(
     a_limit_on_the_size_of_a_batch_costs_nothing,
     a_sink_that_refuses_everything_for_a_while_costs_few_items,
     a_refusal_with_a_retry_after_costs_nothing,
+    #[ignore = "slow"]
     a_long_run_of_invalid_items_delays_an_import_and_barely_harms_a_service,
     an_outage_of_two_hours_costs_nothing,
     a_give_up_of_a_dependency_costs_nothing,

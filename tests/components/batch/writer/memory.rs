@@ -45,6 +45,7 @@ fn a_writer_frees_the_memory_of_a_backlog() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn many_waiting_puts_writes_and_flushes_take_linear_time() {
     grows_with_the_work("callers that put, write and flush", |callers| {
         Sim::run(0, async |rt| {

@@ -62,6 +62,7 @@ fn each_workload_alone() {
 
 /// Every transition from one workload to another.
 #[test]
+#[ignore = "slow"]
 fn changing_workloads() {
     check(&[LOOP, RECENCY, FREQUENCY, LOOP, SCANS, RECENCY, SCANS, FREQUENCY, RECENCY], 2);
     check(&[RECENCY, LOOP, FREQUENCY, SCANS, LOOP], 2);

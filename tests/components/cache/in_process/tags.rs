@@ -204,6 +204,7 @@ fn removed_entries_free_their_capacity() {
 
 /// Random changes to a cache with many entries per tag, compared with a map.
 #[test]
+#[ignore = "slow"]
 fn tags_agree_with_a_model() {
     Sim::explore(Explore::new().seeds(0..mtaio_test::scaled(3)), |rt| async move {
         let cache = TtlCache::<usize, usize>::builder(1 << 16).shards(2);

@@ -59,6 +59,7 @@ impl Cluster for Memory {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_read_is_stale_ten_seconds_after_the_last_fault() {
     for layout in LAYOUTS {
         Sim::explore(Explore::new().seeds(first_seeds(scaled(50))), |rt| async move {

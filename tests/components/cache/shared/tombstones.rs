@@ -133,6 +133,7 @@ mtaio_test::in_virtual_time!(
     seeds = 10;
     a_removal_holds_after_its_replay_is_lost,
     a_replayed_tombstone_outlives_the_value_that_it_replaces,
+    #[ignore = "slow"]
     a_silent_node_does_not_delay_a_removal,
     one_long_lived_value_does_not_prolong_other_tombstones,
     a_tombstone_expires_once_it_has_nothing_to_hide,

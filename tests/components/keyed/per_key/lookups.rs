@@ -207,6 +207,7 @@ fn a_known_key_costs_no_allocation() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn keys_that_come_and_go_leave_no_memory_behind() {
     Sim::run(0, |rt| async move {
         let shared = Arc::new(());

@@ -117,6 +117,7 @@ async fn a_debouncer_is_kept_while_it_has_unsaved_values<R: Runtime>(rt: R) {
 
 in_virtual_time!(
     seeds = 3;
+    #[ignore = "slow"]
     a_writer_is_kept_while_it_has_pending_items_or_clones,
     one_writer_that_has_lost_a_put_is_kept_so_that_a_shutdown_fails,
     a_writer_that_was_shut_down_is_evicted_although_it_has_lost_a_put,

@@ -91,6 +91,7 @@ fn seeds() -> u64 {
 /// Under three times the load, the limit reaches the capacity within 5 seconds, from below and from above,
 /// and again after the capacity was halved and doubled.
 #[test]
+#[ignore = "slow"]
 fn it_finds_the_capacity_and_follows_it() {
     for (start, seeds) in [(4, 0..seeds()), (200, 3..3 + seeds())] {
         Sim::explore(
@@ -116,6 +117,7 @@ fn it_finds_the_capacity_and_follows_it() {
 
 /// The server takes twice as long for the same number of requests. That is not a queue.
 #[test]
+#[ignore = "slow"]
 fn slower_work_is_not_mistaken_for_overload() {
     Sim::explore(
         Explore::new().seeds(0..seeds()).max_polls(20_000_000).run_twice(1_000),

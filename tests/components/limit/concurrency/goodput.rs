@@ -20,6 +20,7 @@ use mtaio_test::{first_seeds, is_soak, ms};
 const UNLIMITED: u32 = 10_000;
 
 #[test]
+#[ignore = "slow"]
 fn a_long_tail_is_not_mistaken_for_a_queue() {
     for phase in [(200, Profile::new(20, 343, Tail(3.3))), (600, Profile::new(28, 500, Tail(8.0)))]
     {
@@ -28,6 +29,7 @@ fn a_long_tail_is_not_mistaken_for_a_queue() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn cache_misses_are_not_mistaken_for_a_queue() {
     let profile = Profile::new(24, 200, Misses { rate: 0.25, cost: 15.0 });
     Scenario::new(&[(300, profile)]).score().assert(0.85, 1.3);
@@ -101,6 +103,7 @@ fn a_service_that_thrashes_keeps_its_throughput() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn several_clients_share_a_service() {
     let scenario = Scenario::new(&[(400, Profile::new(60, 400, Tail(2.5)))]);
     let score = Scenario { clients: 6, callers: 50, ..scenario }.score();

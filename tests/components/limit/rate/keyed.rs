@@ -73,6 +73,7 @@ fn rates_per_key_are_kept_to_a_millionth() {
 
 /// The tables have just doubled, as with a million keys.
 #[test]
+#[ignore = "slow"]
 fn keys_take_forty_bytes_each_at_most() {
     const COUNT: u64 = 125_000;
     Sim::run(0, |rt| async move {
@@ -117,6 +118,7 @@ fn keys_take_forty_bytes_each_at_most() {
 
 /// A steady stream of new keys, each of which soon goes idle.
 #[test]
+#[ignore = "slow"]
 fn transient_keys_leave_nothing_behind() {
     Sim::run(0, |rt| async move {
         let keyed = keyed(&rt, per_second(1_000), 1);

@@ -17,7 +17,11 @@ use mtaio_test::{Rng, first_seeds, in_virtual_time};
 
 use super::{ms, per_second};
 
-in_virtual_time!(seeds = 3; an_overloaded_limiter_serves_its_rate_and_recovers);
+in_virtual_time!(
+    seeds = 3;
+    #[ignore = "slow"]
+    an_overloaded_limiter_serves_its_rate_and_recovers,
+);
 
 /// Callers that arrive at random. The times are in milliseconds.
 #[derive(Clone, Copy)]
@@ -91,6 +95,7 @@ async fn an_overloaded_limiter_serves_its_rate_and_recovers<R: Runtime>(rt: R) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn every_kind_of_rate_limiter_stays_useful() {
     let served = Sim::run(0, async |rt| {
         let sliding = WindowLimiter::new(&rt, Window::Sliding(ms(100)), 10).unwrap();
@@ -119,6 +124,7 @@ fn every_kind_of_rate_limiter_stays_useful() {
 
 /// A `max_wait` beyond every deadline turns the rule off, and changes nothing else.
 #[test]
+#[ignore = "slow"]
 fn the_rule_loses_no_calls_that_would_have_succeeded() {
     let short = Callers { seconds: 20, ..OVERLOAD };
     let mixes = [

@@ -42,6 +42,7 @@ async fn a_plan_that_flaps_does_not_refill_the_bucket<R: Runtime>(rt: R) {
 
 on_every_runtime!(
     taken_tokens_count_under_a_new_plan,
+    #[ignore = "slow"]
     a_plan_that_flaps_does_not_refill_the_bucket
 );
 

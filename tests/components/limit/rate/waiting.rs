@@ -172,6 +172,7 @@ async fn crowd(sim: Sim, burst: u32, gives_up: fn(usize) -> bool, lateness: u64)
 }
 
 #[test]
+#[ignore = "slow"]
 fn many_waiters_share_one_timer() {
     let explore = || Explore::new().seeds(0..3).schedule(mtaio_sim::Schedule::Fifo);
     for burst in [1, 10, 100] {

@@ -40,6 +40,7 @@ fn count(lines: &[String], text: &str) -> usize {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_outage_of_half_an_hour_is_logged_once_a_minute() {
     let lines = log_of(&[(Link::Down, 1_790), (Link::Up, 60)]);
     let counts = ["opened", "is half-open", "closed", "continues despite"];

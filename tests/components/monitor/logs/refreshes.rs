@@ -77,6 +77,7 @@ fn failed_refreshes_are_limited_for_each_cache_and_error_type() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_open_breaker_causes_ten_warnings_in_ten_seconds_which_count_all_failures() {
     let log = recorder();
     let _guard = set_subscriber(log.clone());

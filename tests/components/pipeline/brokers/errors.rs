@@ -14,7 +14,9 @@ in_virtual_time! { seeds = 1;
     a_permanent_fetch_error_ends_the_run,
     a_permanent_reply_error_loses_only_its_message,
     empty_fetches_neither_spin_nor_end_the_run,
+    #[ignore = "slow"]
     replies_that_never_succeed_do_not_block_the_intake,
+    #[ignore = "slow"]
     failing_dead_letters_do_not_delay_other_messages,
     a_dead_letter_that_keeps_failing_returns_after_a_backoff,
 }

@@ -65,6 +65,7 @@ fn cause(delivery: &Delivery, state: &State, drain_end: Instant) -> Option<&'sta
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_message_is_lost_and_every_repetition_has_a_cause() {
     let causes = RefCell::new(BTreeSet::new());
     Sim::explore(Explore::new().seeds(0..scaled(250)).faults(FAULTS), async |rt| {

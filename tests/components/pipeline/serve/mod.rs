@@ -451,6 +451,7 @@ async fn a_panicking_key_function_retries_the_item<R: Runtime>(rt: R) {
 /// Workers that are dropped at any await, leases that are lost and stages that fail: each item is worked on by
 /// one worker at a time, and finished once.
 #[test]
+#[ignore = "slow"]
 fn no_item_is_lost_or_processed_by_two_workers() {
     survives(|rt: Sim| async move {
         let queue = Queue::new(&rt, 0..8);

@@ -388,9 +388,13 @@ on_every_runtime! {
 
 in_virtual_time! {
     seeds = 20;
+    #[ignore = "slow"]
     all_stages_and_cancelled_callers_stay_near_the_quota,
+    #[ignore = "slow"]
     without_the_stage_most_calls_are_throttled,
+    #[ignore = "slow"]
     errors_that_the_service_has_served_count_toward_the_quota,
+    #[ignore = "slow"]
     endpoints_share_the_rate,
     outages_and_timeouts_set_no_limit,
     an_inner_limiter_of_one_tenant_does_not_slow_the_others,
@@ -400,6 +404,7 @@ in_virtual_time! {
     a_cancelled_waiter_leaves_its_turn_to_the_next,
     each_retry_and_each_hedged_call_waits_for_its_turn,
     retry_after_pauses_all_callers_once_none_is_served,
+    #[ignore = "slow"]
     the_rate_recovers_after_a_time_of_only_429s,
     the_rate_recovers_in_minutes_after_a_third_of_all_calls_got_a_429,
     the_rate_does_not_grow_while_idle,

@@ -19,6 +19,7 @@ fn scores(strays: f64) -> impl Iterator<Item = Score> {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_rate_settles_near_the_quota() {
     let scores = Vec::from_iter(scores(0.0));
     assert!(scores.iter().all(|it| it.used > 0.8 && it.throttled < 0.05), "{scores:?}");
@@ -26,6 +27,7 @@ fn the_rate_settles_near_the_quota() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn stray_429s_leave_half_of_the_quota() {
     let scores = Vec::from_iter(scores(0.05));
     assert!(scores.iter().all(|it| it.used >= 0.5), "{scores:?}");

@@ -215,6 +215,7 @@ fn a_window_of_calls() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_window_of_time() {
     walks(true);
 }

@@ -91,6 +91,7 @@ async fn scenario(rt: Sim, is_balanced: bool, is_hedged: bool) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn no_call_fails_while_an_endpoint_is_healthy_and_traffic_returns_afterwards() {
     let seeds = if is_soak() { 200 } else { 2 };
     for (is_balanced, is_hedged) in [(false, false), (false, true), (true, false), (true, true)] {

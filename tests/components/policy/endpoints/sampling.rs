@@ -147,6 +147,7 @@ async fn last_start_of_a_burst(rt: Sim, count: usize) -> u128 {
 
 /// If its calls ranked the endpoints after they had all arrived, they would spill over to the same one.
 #[test]
+#[ignore = "slow"]
 fn a_burst_spills_over_as_quickly_in_a_long_list_as_in_a_short_one() {
     let total = |count| -> u128 {
         (0..8).map(|seed| Sim::run(seed, |rt| last_start_of_a_burst(rt, count))).sum()

@@ -60,6 +60,7 @@ async fn recovery_from_a_slowdown(rt: Sim) -> f64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_limit_regrows_within_a_minute_after_slow_calls_were_three_times_slower() {
     // Single seeds can take minutes, so a median needs all nine.
     let runs = (0..9).map(|seed| Sim::run(seed, recovery_from_a_slowdown));

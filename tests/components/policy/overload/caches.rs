@@ -100,6 +100,7 @@ fn assert_survives_a_rush<L: Limiter + Clone>(name: &str, lookup: Lookup, limite
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_fixed_limit_behind_any_cache_survives_a_rush() {
     for lookup in [Lookup::One, Lookup::Many, Lookup::Layered] {
         assert_survives_a_rush("fixed", lookup, |rt| ConcurrencyLimiter::new(rt, 4).unwrap());

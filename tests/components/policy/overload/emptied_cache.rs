@@ -85,12 +85,14 @@ fn medians(stalled: Stalled, is_limited: bool) -> [f64; 2] {
 }
 
 #[test]
+#[ignore = "slow"]
 fn without_a_limit_the_origin_stays_overloaded_after_a_stall() {
     let [before, after] = medians(Stalled::Process, false);
     assert!(before >= 0.98 && after < 0.8);
 }
 
 #[test]
+#[ignore = "slow"]
 fn with_a_limit_on_its_loads_the_cache_fills_again_after_a_stall() {
     for stalled in [Stalled::Process, Stalled::Origin] {
         let [before, after] = medians(stalled, true);

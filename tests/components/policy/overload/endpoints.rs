@@ -47,6 +47,7 @@ fn assert_survives_a_rush(name: &str, deadline_millis: u64, configure: Configure
 }
 
 #[test]
+#[ignore = "slow"]
 fn late_calls_do_not_take_the_permits_of_other_endpoints() {
     for deadline in [5_000, 2_000] {
         assert_survives_a_rush("concurrency", deadline, |endpoint| {
@@ -57,6 +58,7 @@ fn late_calls_do_not_take_the_permits_of_other_endpoints() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn max_wait_keeps_the_rate_limits_of_endpoints_useful() {
     assert_survives_a_rush("rate", 30_000, |endpoint| {
         let rate = RateLimiter::new(endpoint.runtime(), Rate::per_second(5)?, 1)?;

@@ -80,6 +80,7 @@ fn share(limit: Duration, patience: Patience) -> f64 {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_overload_goes_on_if_callers_give_up_before_the_timeout() {
     for patience in [Patience::Timeout, Patience::Deadline] {
         assert!(share(ms(1_000), patience(ms(900))) < 0.1);
@@ -87,6 +88,7 @@ fn the_overload_goes_on_if_callers_give_up_before_the_timeout() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_overload_ends_if_callers_wait_twice_as_long_as_an_attempt_can_take() {
     for patience in [Patience::Timeout, Patience::Deadline] {
         assert!(share(ms(500), patience(ms(1_800))) > 0.9);

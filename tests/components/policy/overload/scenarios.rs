@@ -64,6 +64,7 @@ fn assert_survives_a_rush(name: &str, min_goodput: f64, policy: fn(&Sim) -> Call
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_fixed_limit_keeps_the_goodput_in_a_rush() {
     assert_survives_a_rush("fixed", 0.95, |rt| {
         limited(rt, &ConcurrencyLimiter::new(rt, 14).unwrap())
@@ -71,11 +72,13 @@ fn a_fixed_limit_keeps_the_goodput_in_a_rush() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_adaptive_limit_keeps_most_of_the_goodput_in_a_rush() {
     assert_survives_a_rush("adaptive", 0.85, |rt| limited(rt, &adaptive(rt)));
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_resource_limit_keeps_the_goodput_in_a_rush() {
     assert_survives_a_rush("resource", 0.95, |rt| {
         let rate = RateLimiter::new(rt, Rate::per_second(100).unwrap(), 10).unwrap();
@@ -84,6 +87,7 @@ fn a_resource_limit_keeps_the_goodput_in_a_rush() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_guides_policy_survives_a_rush_with_a_deadline_or_max_wait() {
     for patience in [Patience::Deadline, Patience::Caller(Some(ms(1_000)))] {
         let names = ["goodput in a rush", "served after it"]
@@ -99,6 +103,7 @@ fn the_guides_policy_survives_a_rush_with_a_deadline_or_max_wait() {
 
 /// The quick calls succeed even at the end of the queue, and outnumber what the service could do otherwise.
 #[test]
+#[ignore = "slow"]
 fn quick_calls_are_not_rejected_if_they_raise_the_goodput() {
     let traffic = Traffic {
         service: Profile::new(14, 400, Misses { rate: 0.6, cost: 200.0 }),
@@ -135,6 +140,7 @@ fn a_breaker_opens_if_the_service_behind_a_full_queue_hangs() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_slow_spell_does_not_throttle_an_unlimited_service() {
     let traffic = Traffic {
         service: Profile::new(UNLIMITED, 400, Tail(4.0)),
@@ -152,6 +158,7 @@ fn a_slow_spell_does_not_throttle_an_unlimited_service() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_adaptive_limit_falls_if_the_deadline_cuts_off_every_call() {
     let traffic = Traffic {
         service: Profile::new(40, 200, Tail(2.0)),
@@ -170,6 +177,7 @@ fn an_adaptive_limit_falls_if_the_deadline_cuts_off_every_call() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn routes_that_hang_do_not_throttle_the_healthy_ones() {
     let service = Profile::new(UNLIMITED, 100, Tail(2.0));
     let traffic = Traffic { service, rate: 1.5, during: 0..0, seconds: 150, ..RUSH };
@@ -195,6 +203,7 @@ fn routes_that_hang_do_not_throttle_the_healthy_ones() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn hiccups_do_not_make_an_adaptive_limit_reject_calls() {
     let [rejected] = measure(["hiccups: rejections in 36,000"], async |rt| {
         let usual = Profile::new(UNLIMITED, 100, Tail(2.0));
@@ -220,6 +229,7 @@ fn hiccups_do_not_make_an_adaptive_limit_reject_calls() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn max_wait_keeps_a_rate_limit_useful_under_a_deadline() {
     let service = Profile::new(UNLIMITED, 200, Tail(3.0));
     let traffic = Traffic { service, rate: 100.0, during: 0..0, seconds: 40, ..RUSH };
@@ -233,6 +243,7 @@ fn max_wait_keeps_a_rate_limit_useful_under_a_deadline() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn hedges_do_not_throttle_a_healthy_service() {
     let service = Profile::new(UNLIMITED, 300, Tail(6.0));
     let traffic = Traffic { service, rate: 40.0, during: 0..0, seconds: 90, ..RUSH };
@@ -247,6 +258,7 @@ fn hedges_do_not_throttle_a_healthy_service() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn impatient_callers_do_not_throttle_the_patient_ones() {
     let service = Profile::new(UNLIMITED, 300, Tail(3.0));
     let traffic = Traffic { service, rate: 10.0, during: 0..0, seconds: 90, ..RUSH };

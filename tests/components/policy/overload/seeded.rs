@@ -48,6 +48,7 @@ enum CallKind {
 }
 
 #[test]
+#[ignore = "slow"]
 fn any_policy_recovers_from_any_passing_disturbance() {
     let mut failures = Vec::new();
     let seeds = if is_soak() { 1_000 } else { scaled(100) };

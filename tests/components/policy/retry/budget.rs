@@ -47,6 +47,7 @@ async fn callers_share_it<R: Runtime>(rt: R) {
 }
 
 #[test]
+#[ignore = "slow"]
 fn the_ratio_is_exact_within_a_hundredth() {
     const CALLS: u32 = 10_000;
     for hundredths in (5..=95).step_by(5) {

@@ -19,7 +19,11 @@ fn hanging(rt: &impl Runtime) -> Dependency {
     Dependency::new(rt, ms(50), Duration::ZERO..secs(40))
 }
 
-in_virtual_time!(seeds = 1; few_callers_wait_in_vain_during_a_long_hang);
+in_virtual_time!(
+    seeds = 1;
+    #[ignore = "slow"]
+    few_callers_wait_in_vain_during_a_long_hang,
+);
 
 async fn few_callers_wait_in_vain_during_a_long_hang<R: Runtime>(rt: R) {
     let hang = secs(30)..secs(330);

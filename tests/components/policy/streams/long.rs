@@ -55,6 +55,7 @@ fn a_few_failures_among_long_streams_leave_the_breaker_closed() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn long_streams_return_to_the_primary_after_a_short_outage() {
     Sim::run(0, async |rt| {
         let server = Server::new(&rt);

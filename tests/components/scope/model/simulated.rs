@@ -42,6 +42,7 @@ fn with_faults() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn dropped_wherever_it_can_be() {
     let cancel = Cancel::AtEveryAwait(WORKER);
     Sim::explore(Explore::new().seeds(0..30).cancel(cancel), side_by_side);

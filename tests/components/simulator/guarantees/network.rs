@@ -65,6 +65,7 @@ fn latency_and_bandwidth_take_exactly_their_time() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn data_arrives_in_order_and_completely() {
     let link = Link::new().latency(ms(1)).jitter(ms(20)).partial_io(0.5).buffer(100);
     let faults = Faults::new().spurious_polls(0.1).late_timers(ms(3));

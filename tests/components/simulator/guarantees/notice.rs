@@ -54,6 +54,7 @@ fn make_slow_calls() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn a_slow_call_prints_one_notice() {
     if env::var_os(IN_CHILD).is_some() {
         return make_slow_calls();

@@ -57,33 +57,34 @@ fn is_set(variable: &str) -> bool {
 /// Creates a `#[test]` for each scenario on each runtime: `sim::scenario` and those of
 /// [`crate::on_every_real_runtime`]. Simulations run it with 20 seeds, and with 100 in the gate.
 /// `on_every_runtime!(seeds = 10; scenario_a, scenario_b)` sets another number for the gate.
+/// An attribute before a name, such as `#[ignore = "slow"]`, applies to each of its tests.
 ///
 /// All runtimes are passed as [`DynRuntime`](mtaio_runtime::DynRuntime), so that each scenario is
 /// compiled once rather than for each runtime. [`crate::on_every_type`] is for components that are
 /// generic over the runtime's types.
 #[macro_export]
 macro_rules! on_every_runtime {
-    (seeds = $seeds:expr; $($scenario:ident),+ $(,)?) => {
-        $crate::on_every_real_runtime! { $($scenario),+ }
-        $crate::on_hosts! { $seeds; [$($scenario)+]
+    (seeds = $seeds:expr; $($(#[$mark:meta])* $scenario:ident),+ $(,)?) => {
+        $crate::on_every_real_runtime! { $($(#[$mark])* $scenario),+ }
+        $crate::on_hosts! { $seeds; [$($(#[$mark])* $scenario)+]
             sim: $crate::Dyn<$crate::Sim>,
         }
     };
-    ($($scenario:ident),+ $(,)?) => {
-        $crate::on_every_runtime! { seeds = 100; $($scenario),+ }
+    ($($(#[$mark:meta])* $scenario:ident),+ $(,)?) => {
+        $crate::on_every_runtime! { seeds = 100; $($(#[$mark])* $scenario),+ }
     };
 }
 
 /// Like [`on_every_runtime`], and once more with the runtimes' own types.
 #[macro_export]
 macro_rules! on_every_type {
-    ($($scenario:ident),+ $(,)?) => {
-        $crate::on_every_runtime! { $($scenario),+ }
+    ($($(#[$mark:meta])* $scenario:ident),+ $(,)?) => {
+        $crate::on_every_runtime! { $($(#[$mark])* $scenario),+ }
 
         mod typed {
             use super::*;
 
-            $crate::on_hosts! { 100; [$($scenario)+]
+            $crate::on_hosts! { 100; [$($(#[$mark])* $scenario)+]
                 tokio: $crate::TokioCurrentThread,
                 smol: $crate::SmolOwn,
                 sim: $crate::Sim,
@@ -98,13 +99,13 @@ macro_rules! on_every_type {
 /// By default it uses each runtime's usual configuration. `--cfg mtaio_all_hosts`, which `.ci/run soak` sets, adds the others.
 #[macro_export]
 macro_rules! on_every_real_runtime {
-    ($($scenario:ident),+ $(,)?) => {
-        $crate::on_hosts! { 1; [$($scenario)+]
+    ($($(#[$mark:meta])* $scenario:ident),+ $(,)?) => {
+        $crate::on_hosts! { 1; [$($(#[$mark])* $scenario)+]
             tokio_multi_thread: $crate::Dyn<$crate::TokioMultiThread>,
             smol_global: $crate::Dyn<$crate::SmolGlobal>,
         }
         #[cfg(mtaio_all_hosts)]
-        $crate::on_hosts! { 1; [$($scenario)+]
+        $crate::on_hosts! { 1; [$($(#[$mark])* $scenario)+]
             tokio_current_thread: $crate::Dyn<$crate::TokioCurrentThread>,
             smol_own: $crate::Dyn<$crate::SmolOwn>,
         }
@@ -115,18 +116,18 @@ macro_rules! on_every_real_runtime {
 /// tokio with a paused clock. A module can use this macro once.
 #[macro_export]
 macro_rules! in_virtual_time {
-    (seeds = $seeds:expr; $($scenario:ident),+ $(,)?) => {
+    (seeds = $seeds:expr; $($(#[$mark:meta])* $scenario:ident),+ $(,)?) => {
         mod virtual_time {
             use super::*;
 
-            $crate::on_hosts! { $seeds; [$($scenario)+]
+            $crate::on_hosts! { $seeds; [$($(#[$mark])* $scenario)+]
                 tokio_paused: $crate::Dyn<$crate::TokioPaused>,
                 sim: $crate::Dyn<$crate::Sim>,
             }
         }
     };
-    ($($scenario:ident),+ $(,)?) => {
-        $crate::in_virtual_time! { seeds = 100; $($scenario),+ }
+    ($($(#[$mark:meta])* $scenario:ident),+ $(,)?) => {
+        $crate::in_virtual_time! { seeds = 100; $($(#[$mark])* $scenario),+ }
     };
 }
 
@@ -141,10 +142,11 @@ macro_rules! on_hosts {
 #[doc(hidden)]
 #[macro_export]
 macro_rules! on_host {
-    ($seeds:expr; [$($scenario:ident)+] $runtime:ident: $host:ty) => {
+    ($seeds:expr; [$($(#[$mark:meta])* $scenario:ident)+] $runtime:ident: $host:ty) => {
         mod $runtime {
             $(
                 #[test]
+                $(#[$mark])*
                 fn $scenario() {
                     let name = concat!(stringify!($runtime), "::", stringify!($scenario));
                     // A function pointer, so that the host is compiled once for all scenarios.

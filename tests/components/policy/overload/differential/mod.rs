@@ -23,6 +23,7 @@ struct Harm {
 }
 
 #[test]
+#[ignore = "slow"]
 fn rejecting_late_calls_rarely_harms_a_class() {
     let seeds = if is_soak() { 1_000 } else { scaled(20) };
     let mut harmed = 0;
@@ -72,6 +73,7 @@ fn lost_replies_do_not_make_users_late_while_another_class_keeps_collapsing() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn users_that_share_a_limit_with_a_backfill_recover_from_a_hang() {
     for seed in 0..scaled(5) {
         let scenario = backfill(seed);

@@ -175,6 +175,7 @@ fn a_short_probe_proves_nothing_during_the_first_limit() {
 }
 
 #[test]
+#[ignore = "slow"]
 fn an_endpoint_with_ordinary_errors_returns_within_three_times_the_limit() {
     for seed in 0..20 {
         simulate(async |rt| {

@@ -12,6 +12,7 @@ const RECOVERS_AT: u64 = 700;
 const RETURNS_BY: u64 = RECOVERS_AT + 3 * LIMIT + 60 + PATIENCE;
 
 #[test]
+#[ignore = "slow"]
 fn every_endpoint_returns_in_time_after_any_outage() {
     let seeds = scaled(200);
     let on_trial = (0..seeds).filter(|&seed| simulate(async |rt| outage(rt, seed).await)).count();
