@@ -2,18 +2,20 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, anyhow, bail, ensure};
 use axum::body::{Body, to_bytes};
-use axum::http::{Request, Uri};
+use axum::http::{Request, Response, StatusCode, Uri};
 use mtaio::error::FlattenErr;
 use mtaio::monitor::Registry;
-use mtaio::policy::{Policy, PolicySettings, UnlessPermanent};
-use mtaio::{GiveUp, Network};
+use mtaio::policy::{LogErrors, Policy, PolicySettings, UnlessPermanent};
+use mtaio::{DynRuntime, GiveUp, Network, RetryAfter};
+use mtaio_http::client::retry_after;
 use mtaio_hyper::Client;
 
 /// Clones share the connections and the circuit breakers.
 #[derive(Clone)]
 pub(crate) struct Vendor {
+    rt: DynRuntime,
     client: Client,
     url: String,
     lookups: Policy<anyhow::Error>,
@@ -25,8 +27,9 @@ impl Vendor {
         let is_http = |uri: Uri| matches!(uri.scheme_str(), Some("http" | "https"));
         ensure!(url.parse().is_ok_and(is_http), "invalid vendor URL, expected http(s)://HOST");
 
-        let shipments = Policy::standard(rt, UnlessPermanent).named("shipments")?;
-        let lookups = Policy::standard(rt, UnlessPermanent).named("lookups")?;
+        let shipments = Policy::standard(rt, LogErrors(UnlessPermanent)).named("shipments")?;
+        shipments.apply(&PolicySettings { adaptive_rate: true, ..Default::default() })?;
+        let lookups = Policy::standard(rt, LogErrors(UnlessPermanent)).named("lookups")?;
         lookups.apply(&PolicySettings {
             timeout: Some(Duration::from_secs(1)),
             deadline: Some(Duration::from_secs(2)),
@@ -36,7 +39,7 @@ impl Vendor {
         registry.watch_policy("lookups", &lookups)?;
 
         let url = url.trim_end_matches('/').to_owned();
-        Ok(Self { client: Client::new(rt), url, lookups, shipments })
+        Ok(Self { rt: DynRuntime::new(rt), client: Client::new(rt), url, lookups, shipments })
     }
 
     /// Returns the price in cents, or `None` if the vendor doesn't sell the item.
@@ -54,12 +57,13 @@ impl Vendor {
         let response = self.client.send(request).await?;
         match response.status().as_u16() {
             200 => {
+                // A longer body is an error, so raise this limit for larger responses.
                 let body = to_bytes(Body::new(response.into_body()), 4096).await?;
                 Ok(Some(serde_json::from_slice(&body)?))
             }
             // A wrong URL gives a 404 too, so check your vendor's own error code here.
             404 => Ok(None),
-            status => bail!("the vendor responded with {status}"),
+            _ => Err(self.failure(&response)),
         }
     }
 
@@ -68,11 +72,22 @@ impl Vendor {
             .header("content-type", "application/json")
             .header("idempotency-key", key) // Add your API key in the same way.
             .body(order.to_owned())?;
-        match self.client.send(request).await?.status().as_u16() {
+        let response = self.client.send(request).await?;
+        match response.status().as_u16() {
             200..300 => Ok(()),
             400 | 422 => bail!(GiveUp::new("the vendor refused the order")),
             // A wrong URL or API key affects all stored orders, so they wait for your fix.
-            status => bail!("the vendor responded with {status}"),
+            _ => Err(self.failure(&response)),
         }
+    }
+
+    /// Returns a 429 as a `RetryAfter`, which delays the retry, and lowers the adaptive rate.
+    fn failure<B>(&self, response: &Response<B>) -> anyhow::Error {
+        let error = anyhow!("the vendor responded with {}", response.status());
+        if response.status() != StatusCode::TOO_MANY_REQUESTS {
+            return error;
+        }
+        let delay = retry_after(&self.rt, response.headers()).unwrap_or(Duration::from_secs(1));
+        RetryAfter::new(delay, error).into()
     }
 }

@@ -1,12 +1,14 @@
 //! Bad input, a flood, lost responses, alerts and a shutdown, in the simulator.
 
-use std::future::pending;
+use std::future::{pending, ready};
 use std::time::Duration;
 
 use anyhow::Result;
+use axum::extract::Request;
 use axum::http::StatusCode;
-use axum::middleware::map_response;
+use axum::middleware::{map_request, map_response};
 use mtaio::cache::{CacheNode, MemoryNode};
+use mtaio::limit::{Rate, RateLimiter};
 use mtaio::{Network, RuntimeExt};
 use mtaio_jobs::MemoryStore;
 use mtaio_jobs::store::JobStore;
@@ -131,15 +133,59 @@ fn an_order_is_shipped_once_if_the_vendor_fails_after_shipping_it() -> Result<()
 }
 
 #[test]
-fn an_outage_and_a_refused_order_each_raise_an_alert() -> Result<()> {
+fn a_backlog_is_shipped_at_about_the_vendors_quota() -> Result<()> {
+    Sim::run(0, async |sim| {
+        let net = Net::new(&sim);
+        let vendor = FakeVendor::default();
+        let quota = RateLimiter::new(&sim, Rate::per_second(5)?, 5)?;
+        let throttle = map_request(move |request: Request| {
+            let rejection = (StatusCode::TOO_MANY_REQUESTS, [("retry-after", "1")]);
+            ready(quota.try_acquire().map(|()| request).map_err(|_| rejection))
+        });
+        start_vendor(&net.host("vendor"), vendor.routes().layer(throttle))?;
+        start_shop(&net.host("shop")).await?;
+
+        let results = flood(&net.host("client"), ORDERS, 250).await;
+        sim.advance(MINUTE).await;
+        assert_eq!(vendor.shipped().len(), 250, "the quota should allow 300 in a minute");
+        assert_eq!(vendor.shipped(), with_status(&results, 202));
+        Ok(())
+    })
+}
+
+/// Records the log. The function counts the lines that contain all of its words.
+fn record_log() -> Result<(impl Sized, impl Fn(&[&str]) -> usize)> {
     let folder = mtaio_test::TempDir::new();
-    let path = folder.join("log");
-    let subscriber = tracing_subscriber::fmt().with_writer(std::fs::File::create(&path)?).finish();
-    let _guard = mtaio_test::log::set_subscriber(subscriber);
-    let alerts = |rule: &str| {
-        let log = std::fs::read_to_string(&path).unwrap();
-        log.lines().filter(|line| line.contains(" shop: ") && line.contains(rule)).count()
+    let file = std::fs::File::create(folder.join("log"))?;
+    let guard =
+        mtaio_test::log::set_subscriber(tracing_subscriber::fmt().with_writer(file).finish());
+    let count = move |words: &[&str]| {
+        let log = std::fs::read_to_string(folder.join("log")).unwrap();
+        log.lines().filter(|line| words.iter().all(|word| line.contains(word))).count()
     };
+    Ok((guard, count))
+}
+
+#[test]
+fn the_log_says_why_a_lookup_failed() -> Result<()> {
+    let (_guard, lines) = record_log()?;
+
+    Sim::run(0, async |sim| {
+        let net = Net::new(&sim);
+        let vendor = axum::Router::new().fallback(async || StatusCode::UNAUTHORIZED);
+        start_vendor(&net.host("vendor"), vendor)?;
+        start_shop(&net.host("shop")).await?;
+
+        assert_eq!(get(&net.host("client"), "http://shop/prices/tea").await?.0, 503);
+        assert!(lines(&["lookups", "the vendor responded with 401"]) > 0);
+        Ok(())
+    })
+}
+
+#[test]
+fn an_outage_and_a_refused_order_each_raise_an_alert() -> Result<()> {
+    let (_guard, lines) = record_log()?;
+    let alerts = |rule: &str| lines(&[" shop: ", rule]);
 
     Sim::run(0, async |sim| {
         let (net, vendor, client) = start(&sim).await?;
