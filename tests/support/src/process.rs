@@ -139,7 +139,7 @@ fn rerun_with_ulimit(test: &str, limit: &str) -> bool {
         .args(["-c", r#"ulimit $MTAIO_ULIMIT && exec "$0" "$@""#])
         .arg(binary.get_program())
         .args(binary.get_args())
-        .arg(test)
+        .args([test, "--include-ignored"])
         .env("MTAIO_ULIMIT", limit)
         // Otherwise, glibc reserves 64 MiB of address space for each thread.
         .env("MALLOC_ARENA_MAX", "1")

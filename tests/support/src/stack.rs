@@ -105,7 +105,7 @@ fn needed_kib(test: &str) -> usize {
 
 fn rerun(test: &str, stack_kib: usize) -> Output {
     let mut child = this_binary();
-    child.args(["--exact", test]).env(CHILD_STACK_KIB, stack_kib.to_string());
+    child.args(["--exact", test, "--include-ignored"]).env(CHILD_STACK_KIB, stack_kib.to_string());
     child.output().unwrap()
 }
 

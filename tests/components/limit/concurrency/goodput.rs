@@ -1,6 +1,6 @@
 //! How much of a realistic service `AdaptiveConcurrency` uses with its defaults, in virtual time.
 //!
-//! `--nocapture` prints the scores, and `MTAIO_SOAK=1` runs more seeds.
+//! `--include-ignored --nocapture` prints the scores, and `MTAIO_SOAK=1` runs more seeds.
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 

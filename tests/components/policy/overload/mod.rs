@@ -1,6 +1,6 @@
 //! Whole policies keep a service useful during an overload, and recover from it.
 //!
-//! `--nocapture` prints the scores, and `MTAIO_MORE_SEEDS=1` runs all seeds.
+//! `--include-ignored --nocapture` prints the scores, and `MTAIO_MORE_SEEDS=1` runs all seeds.
 
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 

@@ -62,7 +62,8 @@ fn a_slow_call_prints_one_notice() {
 
     // Without `--nocapture`, as a user runs it.
     let mut child = this_binary();
-    child.args(["--exact", "guarantees::notice::a_slow_call_prints_one_notice"]).env(IN_CHILD, "1");
+    let test = "guarantees::notice::a_slow_call_prints_one_notice";
+    child.args(["--exact", test, "--ignored"]).env(IN_CHILD, "1");
     for variable in ["MTAIO_SIM_SEED", "MTAIO_SIM_SEEDS", "MTAIO_SIM_REPLAY"] {
         child.env_remove(variable);
     }
