@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, anyhow, bail, ensure};
+use anyhow::{Result, bail, ensure};
 use axum::body::{Body, to_bytes};
-use axum::http::{Request, Response, StatusCode, Uri};
+use axum::http::{Request, Uri};
 use mtaio::error::FlattenErr;
 use mtaio::monitor::Registry;
 use mtaio::policy::{LogErrors, Policy, PolicySettings, UnlessPermanent};
@@ -63,7 +63,7 @@ impl Vendor {
             }
             // A wrong URL gives a 404 too, so check your vendor's own error code here.
             404 => Ok(None),
-            _ => Err(self.failure(&response)),
+            status => bail!("the vendor responded with {status}"),
         }
     }
 
@@ -76,18 +76,14 @@ impl Vendor {
         match response.status().as_u16() {
             200..300 => Ok(()),
             400 | 422 => bail!(GiveUp::new("the vendor refused the order")),
+            429 => {
+                // A longer delay would keep the orders from failing, and so silence their alert.
+                let asked = retry_after(&self.rt, response.headers());
+                let delay = asked.unwrap_or(Duration::from_secs(1)).min(Duration::from_secs(20));
+                bail!(RetryAfter::new(delay, "the vendor responded with 429"))
+            }
             // A wrong URL or API key affects all stored orders, so they wait for your fix.
-            _ => Err(self.failure(&response)),
+            status => bail!("the vendor responded with {status}"),
         }
-    }
-
-    /// Returns a 429 as a `RetryAfter`, which delays the retry, and lowers the adaptive rate.
-    fn failure<B>(&self, response: &Response<B>) -> anyhow::Error {
-        let error = anyhow!("the vendor responded with {}", response.status());
-        if response.status() != StatusCode::TOO_MANY_REQUESTS {
-            return error;
-        }
-        let delay = retry_after(&self.rt, response.headers()).unwrap_or(Duration::from_secs(1));
-        RetryAfter::new(delay, error).into()
     }
 }

@@ -9,7 +9,7 @@ use axum::http::StatusCode;
 use axum::middleware::{map_request, map_response};
 use mtaio::cache::{CacheNode, MemoryNode};
 use mtaio::limit::{Rate, RateLimiter};
-use mtaio::{Network, RuntimeExt};
+use mtaio::{Network, Runtime, RuntimeExt};
 use mtaio_jobs::MemoryStore;
 use mtaio_jobs::store::JobStore;
 use mtaio_redis::RedisNode;
@@ -151,6 +151,34 @@ fn a_backlog_is_shipped_at_about_the_vendors_quota() -> Result<()> {
         assert_eq!(vendor.shipped(), with_status(&results, 202));
         Ok(())
     })
+}
+
+#[test]
+fn orders_wait_and_raise_an_alert_while_the_vendors_quota_is_used_up() -> Result<()> {
+    for retry_after in ["soon", "7200"] {
+        let (_guard, lines) = record_log()?;
+        Sim::run(0, async move |sim| {
+            let net = Net::new(&sim);
+            let vendor = FakeVendor::default();
+            let (clock, reset) = (sim.clone(), sim.now() + 60 * MINUTE);
+            let throttle = map_request(move |request: Request| {
+                let rejection = (StatusCode::TOO_MANY_REQUESTS, [("retry-after", retry_after)]);
+                ready(if clock.now() < reset { Err(rejection) } else { Ok(request) })
+            });
+            start_vendor(&net.host("vendor"), vendor.routes().layer(throttle))?;
+            start_shop(&net.host("shop")).await?;
+
+            let results = flood(&net.host("client"), ORDERS, 3).await;
+            sim.advance(59 * MINUTE).await;
+            assert_eq!(lines(&[" shop: ", "orders_failing"]), 1, "Retry-After: {retry_after}");
+
+            sim.advance(5 * MINUTE).await;
+            assert_eq!(vendor.shipped().len(), 3, "Retry-After: {retry_after}");
+            assert_eq!(vendor.shipped(), with_status(&results, 202));
+            anyhow::Ok(())
+        })?;
+    }
+    Ok(())
 }
 
 /// Records the log. The function counts the lines that contain all of its words.
