@@ -150,7 +150,6 @@ fn a_queued_reading_does_not_keep_a_dropped_monitor_alive() {
 }
 
 #[test]
-#[ignore = "slow"]
 fn on_tokio_a_full_pool_stops_only_its_own_monitor_and_no_shutdown() {
     let runtime = || {
         let mut builder = tokio::runtime::Builder::new_multi_thread();

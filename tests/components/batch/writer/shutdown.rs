@@ -169,7 +169,6 @@ fn the_error_names_a_retry_after_whose_own_batch_is_gone() {
 }
 
 #[test]
-#[ignore = "slow"]
 fn a_shutdown_does_not_wait_for_a_call_that_blocks_its_thread() {
     watched("a_shutdown_does_not_wait_for_a_call_that_blocks_its_thread", || {
         SmolOwn::run(async |rt| {

@@ -151,7 +151,6 @@ fn a_static_limiter_serves_one_runtime_after_the_other() {
 
 /// The timer belongs to the runtime of the first waiter. Others wait behind it.
 #[test]
-#[ignore = "slow"]
 fn a_waiter_on_another_runtime_survives_the_shutdown_of_the_timers_runtime() {
     watched("who_waits_elsewhere_goes_on", || {
         let rate = Rate::per_second(20).unwrap();
