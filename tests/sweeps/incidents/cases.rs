@@ -34,7 +34,7 @@ pub(super) static INCIDENTS: [Incident; 56] = [
     ("policy fails", |it| calls::policy(it, Fail, TICK), Some("CallsFail"), Shows),
     ("policy hangs", |it| calls::policy(it, Hang, TICK), Some("CallsFail"), Shows),
     ("policy 401", |it| calls::policy(it, Reject, TICK), Some("CallsFailPermanently"), Shows),
-    ("policy without retry fails", calls::policy_without_retry, None, Misses),
+    ("policy without retry fails", calls::policy_without_retry, Some("CallsFail"), Shows),
     ("breaker open", calls::breaker_open, Some("BreakerStaysOpen"), Shows),
     ("breaker forced open", calls::breaker_forced_open, Some("BreakerStaysOpen"), Shows),
     ("endpoints first down", |it| calls::endpoints(it, [Fail, OK]), Some("EndpointIsDown"), Shows),
