@@ -35,6 +35,25 @@ fn the_readme_has_the_ratios_of_benchmarks() {
 }
 
 #[test]
+fn the_score_counts_the_rows_with_a_bold_alternative() {
+    let pages = results();
+    let rows = rows(&pages);
+    let is_bold = |row: &&Row| row.cell("alternative").is_some_and(|cell| cell.starts_with("**"));
+    let ratios = rows.iter().filter(is_bold).filter_map(|row| row.cell("CPU ratio")).map(first);
+    let ratios: Vec<f64> = ratios.collect();
+
+    let up_to = |limit: f64| ratios.iter().filter(|ratio| **ratio <= limit).count();
+    let wins = ratios.iter().filter(|ratio| **ratio < 0.6).count();
+    let score = format!(
+        "mtaio wins {wins}, ties {} and loses {}. It loses {} of those by at most 20%.",
+        up_to(1.0) - wins,
+        ratios.len() - up_to(1.0),
+        up_to(1.2) - up_to(1.0),
+    );
+    assert!(pages.replace('\n', " ").contains(&score), "\"Benchmarks\" should say: {score}");
+}
+
+#[test]
 fn each_ratio_is_within_its_range_and_near_the_quotient_of_its_figures() {
     let pages = results();
     let rows = rows(&pages);
